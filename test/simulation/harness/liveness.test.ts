@@ -3,10 +3,10 @@ import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { awaitQuiescence, awaitRecovery, electionTimeoutMs } from './liveness.ts'
 
-const shape = { nodes: 3, replicas: 3, partitions: 2, clients: 1, limits: {} }
+const shape = { nodes: 3, replicas: 3, partitions: 2, clients: 1 }
 
-function startCluster(): SimulatedCluster {
-  const cluster = new SimulatedCluster(new Simulator('alive'), shape)
+function startCluster(limits = {}): SimulatedCluster {
+  const cluster = new SimulatedCluster(new Simulator('alive'), { ...shape, limits })
   cluster.boot()
   cluster.runTo(20_000, () => cluster.isHealthy)
   return cluster
@@ -32,6 +32,19 @@ test('reports a node that is down and a group without a majority', () => {
   const before = cluster.sim.now
   expect(() => awaitRecovery(cluster, {})).toThrow('node3 knows no leader')
   expect(cluster.sim.now - before).toBeLessThan(11 * electionTimeoutMs(cluster, {}))
+})
+
+test('reports a slow check of restarted nodes if all members answer', () => {
+  const limits = { tickMs: 25 }
+  const cluster = startCluster(limits)
+  for (const node of cluster.nodes) node.kill()
+  for (const node of cluster.nodes) {
+    node.boot()
+    const whenDurable = (done: () => void): void => void node.process?.timers.after(7_000, done)
+    Object.assign(node.server?.membership.rollbackDetector ?? {}, { whenDurable })
+  }
+  cluster.runTo(1_000, () => cluster.leadershipProblem !== undefined)
+  expect(() => awaitRecovery(cluster, limits)).toThrow('not resolved after 5000 ms')
 })
 
 test('reports an absent leader and an oversized log', () => {

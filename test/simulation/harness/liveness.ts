@@ -1,6 +1,7 @@
 import { REPLY_MS, UNREACHABLE_MS } from '../../../src/base/protocol/timing.ts'
 import { NODE_LIMITS, type NodeLimits } from '../../../src/core/runtime/limits.ts'
 import { problemOf } from '../../../src/testing/simulation/cluster-nodes.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { placementProblem } from '../invariants/placement.ts'
@@ -38,15 +39,18 @@ export function electionTimeoutMs(cluster: SimulatedCluster, limits: Partial<Nod
   return (2 * electionTicks * tickMs) / slowest
 }
 
-/** All groups must have a leader at once, within `msMax` of the end of the boot checks. */
+/** All groups must have a leader at once. Waiting for a silent member does not count. */
 function awaitLeaders(cluster: SimulatedCluster, msMax: number): void {
   const { sim } = cluster
   const startedAt = sim.now
+  const hasAbsentNode = cluster.nodes.some(({ absence }) => absence !== undefined)
   let checkedMs = 0
   const haveLeaders = (): boolean => {
     const nodes = cluster.intactNodes
-    if (nodes.some(({ server }) => nodes.some(({ name }) => server?.bootChecks.isPending(name))))
-      checkedMs = Math.min(BOOT_CHECK_MS_MAX, sim.now - startedAt)
+    const isChecking = ({ server }: SimulatedNode): boolean =>
+      nodes.some(({ name }) => server?.bootChecks.isPending(name))
+    if (hasAbsentNode && sim.now - startedAt <= BOOT_CHECK_MS_MAX && nodes.some(isChecking))
+      checkedMs = sim.now - startedAt
     return cluster.leadershipProblem === undefined
   }
   if (cluster.runTo(msMax, haveLeaders)) return
