@@ -69,7 +69,7 @@ export const MQTT_MUTANTS: readonly Mutant[] = [
   mutant(
     'M649',
     'a refused subscription is stored',
-    { file: 'src/layers/aedes/grants.ts', from: '[answer.grant]', to: 'wanted' },
+    { file: 'src/layers/aedes/grants.ts', from: 'answer.grants', to: 'wanted' },
     PROTOCOL
   ),
   mutant(

@@ -1,4 +1,5 @@
 import type { Broker, Connection } from './broker.ts'
+import { askedOf, type Grant } from './subscriptions.ts'
 
 /**
  * The filter that one connection was granted for each that it asked for. aedes knows only the
@@ -6,6 +7,8 @@ import type { Broker, Connection } from './broker.ts'
  */
 export class ConnectionGrants {
   readonly #granted = new Map<string, string>()
+  /** The grants of each granted filter, by the filter that was asked for. */
+  readonly #sharing = new Map<string, Map<string, Grant>>()
   /** Filters that were granted, and for which aedes may still have a listener. */
   readonly #withdrawn = new Set<string>()
   /** A stand-in for each filter that was asked for, if another one was granted. */
@@ -20,14 +23,39 @@ export class ConnectionGrants {
     return this.#granted.has(asked)
   }
 
-  /** `granted` is undefined after a refusal or an UNSUBSCRIBE. */
-  set(asked: string, granted: string | undefined): void {
-    const earlier = this.#granted.get(asked)
-    if (earlier !== undefined && earlier !== granted) this.#withdrawn.add(earlier)
-    if (granted === undefined) this.#granted.delete(asked)
-    else this.#granted.set(asked, granted)
+  /** Follows a refusal or an UNSUBSCRIBE. */
+  delete(asked: string): void {
+    const granted = this.#granted.get(asked)
+    if (granted === undefined) return
+    this.#granted.delete(asked)
     delete this.#standIns[asked]
-    if (granted === undefined || granted === asked || this.#connection === undefined) return
+    const sharing = this.#sharing.get(granted)
+    sharing?.delete(asked)
+    if (sharing?.size) return
+    this.#sharing.delete(granted)
+    this.#withdrawn.add(granted)
+  }
+
+  /**
+   * The grants of one filter share a listener, which would repeat or drop the messages that were
+   * queued with another QoS. So this raises them all to the highest, and returns those to store.
+   */
+  add(grant: Grant): Grant[] {
+    const asked = askedOf(grant).topic
+    this.delete(asked)
+    this.#granted.set(asked, grant.topic)
+    const sharing = this.#sharing.getOrInsertComputed(grant.topic, () => new Map())
+    const { qos: sharedQos = grant.qos } = sharing.values().next().value ?? {}
+    const qos = Math.max(grant.qos, sharedQos)
+    const changed = [grant, ...(sharedQos < qos ? sharing.values() : [])]
+    for (const one of changed) if (one.qos < qos) Object.assign(one, { asked: askedOf(one), qos })
+    sharing.set(asked, grant)
+    if (grant.topic !== asked) this.#addStandIn(asked)
+    return changed
+  }
+
+  #addStandIn(asked: string): void {
+    if (this.#connection === undefined) return
     // Since 1.3, aedes ignores an UNSUBSCRIBE of a filter that it cannot look up. A stand-in is
     // inherited, so that `Object.keys` omits it and it never replaces a real subscription.
     this.#standIns[asked] = standInFor(this.#connection)
@@ -41,11 +69,9 @@ export class ConnectionGrants {
     connection._subscriptionCount = this.#granted.size
     const live = [...this.#withdrawn].filter((filter) => Object.hasOwn(subscriptions, filter))
     this.#withdrawn.clear()
-    if (live.length === 0) return
-    const current = new Set(this.#granted.values())
     for (const filter of live) {
       const subscription = subscriptions[filter]
-      if (subscription === undefined || current.has(filter)) continue
+      if (subscription === undefined || this.#sharing.has(filter)) continue
       broker.unsubscribe?.(filter, subscription.func)
       delete subscriptions[filter]
     }

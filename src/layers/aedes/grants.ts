@@ -29,7 +29,7 @@ export class Grants {
   readonly #reviews = new WeakMap<Client, Review[]>()
   readonly #connections = new WeakMap<Client, ConnectionGrants>()
   /** Set while aedes handles an answer of the hook, which is when it calls `add`. */
-  #answer: { readonly client: Client; readonly grant: Grant } | undefined
+  #answer: { readonly client: Client; readonly grants: readonly Grant[] } | undefined
 
   constructor(store: Store, subscriptions: Subscriptions) {
     this.#store = store
@@ -55,7 +55,7 @@ export class Grants {
     broker.on?.('subscribe', (_, client) => this.#of(client).unsubscribeWithdrawn(broker, client))
     broker.on?.('unsubscribe', (filters, client) => {
       const grants = this.#of(client)
-      for (const filter of filters) grants.set(filter, undefined)
+      for (const filter of filters) grants.delete(filter)
       grants.unsubscribeWithdrawn(broker, client)
     })
   }
@@ -63,7 +63,7 @@ export class Grants {
   /** aedes calls this once for each granted filter; before 1.3, with all that were asked for. */
   add(client: Client, wanted: readonly Subscription[]): Promise<void> {
     const answer = this.#answer
-    return this.#subscriptions.add(client.id, answer?.client === client ? [answer.grant] : wanted)
+    return this.#subscriptions.add(client.id, answer?.client === client ? answer.grants : wanted)
   }
 
   /** Since 1.3, aedes removes a filter that is refused at a reconnect. Leave that to `settle`. */
@@ -124,10 +124,9 @@ export class Grants {
       Object.assign(wanted, granted)
       const grant = isSame(wanted, asked) ? { ...wanted } : { ...wanted, asked }
       this.#review(client, wanted, grant)
-      this.#of(client).set(asked.topic, grant.topic)
-      this.#answer = { client, grant }
+      this.#answer = { client, grants: this.#of(client).add(grant) }
       try {
-        done(null, wanted)
+        done(null, Object.assign(wanted, { qos: grant.qos }))
       } finally {
         this.#answer = undefined
       }
@@ -138,7 +137,7 @@ export class Grants {
   #refuse(client: Client, filter: string, done: Parameters<Authorize>[2]): void {
     const grants = this.#of(client)
     const isStored = grants.has(filter) && connectionOf(client)?.clean === false
-    grants.set(filter, undefined)
+    grants.delete(filter)
     if (isStored) this.#subscriptions.remove(client.id, [filter]).then(() => done(null, null), done)
     else done(null, null)
   }

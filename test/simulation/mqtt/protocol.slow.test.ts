@@ -215,6 +215,30 @@ scenario('a grant ends with UNSUBSCRIBE, or with the next answer', async ({ b, s
   expect(stored.map(({ length }) => length)).toEqual([0, 0, 0, 1, 1])
 })
 
+scenario('filters with one grant and several QoS deliver once', async ({ b, sensor }) => {
+  b.authorizeSubscribe = (_, wanted, done) => done(null, { ...wanted, topic: 'ours/#' })
+  const [falling, rising] = [new Device('falling'), new Device('rising')]
+  // A reconnect restores the filters in the order of their names.
+  await (await (await falling.connect(b)).subscribe('a', 2)).subscribe('b', 0)
+  await (await (await rising.connect(b)).subscribe('a', 0)).subscribe('b', 2)
+  const deliver = async (payload: string): Promise<void> => {
+    await sensor.publish('ours/t', payload, 2)
+    for (const device of [falling, rising]) {
+      await device.through(payload)
+      await device.connect(b)
+    }
+  }
+  await deliver('subscribed')
+  await deliver('restored')
+  await Promise.all([falling.unsubscribe('a'), rising.unsubscribe('b')])
+  await deliver('left')
+  await deliver('last')
+  for (const { payloads, received } of [falling, rising]) {
+    expect(payloads).toEqual(['subscribed', 'restored', 'left', 'last'])
+    expect(received.slice(0, 2).map(({ qos }) => qos)).toEqual([2, 2])
+  }
+})
+
 scenario('a rewritten grant lasts through reconnects until UNSUBSCRIBE', async ({ b, sensor }) => {
   // The hook would refuse the first granted filter, and grant the second one as it is.
   const answers: Record<string, string> = { x: 'ours/x', y: 'ours/y', 'ours/y': 'ours/y', z: 'z' }
