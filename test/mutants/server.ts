@@ -231,7 +231,7 @@ export const SERVER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/mesh/identity/restored-image.ts',
-        from: 'this.#disk.remove(RESTORED_FILE)',
+        from: 'disk.remove(RESTORED_FILE)',
         to: 'return'
       }
     ]

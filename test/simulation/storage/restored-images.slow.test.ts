@@ -5,6 +5,7 @@ import { type Identity, readIdentity } from '../../../src/core/mesh/identity/ide
 import { acceptRestoredImage } from '../../../src/core/mesh/identity/restored-image.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { Simulator } from '../../../src/testing/simulation/simulator.ts'
+import { RecordingLogger } from '../../support/server/recording-logger.ts'
 import {
   awaitResult,
   fill,
@@ -76,8 +77,10 @@ function putLargeValues(cluster: ReturnType<typeof startCluster>, count: number)
 
 /** Only the image of the last node has the keys and the large values. No node runs. */
 function restoredCluster(seed: string, largeValues = 0) {
+  const logger = new RecordingLogger()
   const limits = { logEntriesKept: 10, flushMs: 100, segmentBytes: 2 ** 16, logBytesMax: 2 ** 18 }
-  const cluster = startCluster(seed, 3, 0, { partitions: 4, checksInvariants: false, limits })
+  const options = { partitions: 4, checksInvariants: false, limits, logger }
+  const cluster = startCluster(seed, 3, 0, options)
   const images = cluster.nodes.map((node, i) => {
     if (i === 2) fill(cluster, KEYS)
     if (i === 2) putLargeValues(cluster, largeValues)
@@ -96,7 +99,7 @@ function restoredCluster(seed: string, largeValues = 0) {
     cluster.nodes
       .flatMap(({ server }) => [...(server?.nodeReplicas.logs() ?? [])])
       .filter(({ isLeader }) => isLeader).length
-  return { cluster, first, second, latest, leaderCount }
+  return { cluster, first, second, latest, leaderCount, logger }
 }
 
 test('older images wait for the latest, also after a restart, and then a majority suffices', () => {
@@ -134,11 +137,13 @@ test('older images that know a leader still wait until they have its entries', (
 })
 
 test('after ten minutes, a majority of the images serves without the others', () => {
-  const { cluster, second, latest, leaderCount } = restoredCluster('lost')
+  const { cluster, second, latest, leaderCount, logger } = restoredCluster('lost')
   for (const node of [second, latest]) node.boot()
   cluster.run(595_000)
   expect(leaderCount()).toBe(0)
   cluster.run(20_000)
+  // Each of the two nodes has warned once a minute.
+  expect(logger.of('waiting for all restored nodes')).toHaveLength(20)
   cluster.clients[0]?.restart()
   expect(missingKeys(cluster, KEYS)).toEqual([])
 })

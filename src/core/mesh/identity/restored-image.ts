@@ -1,6 +1,8 @@
-import type { Clock } from '../../../base/platform/clock.ts'
 import type { Disk } from '../../../base/platform/disk.ts'
 import type { ClusterId } from '../../../base/protocol/ids.ts'
+import { ABSENT_MS, RECENT_MS } from '../../../base/protocol/timing.ts'
+import type { Part } from '../../runtime/part.ts'
+import type { NodeDeps } from '../../runtime/ports.ts'
 import { BOOTS_FILE } from './boot-journal.ts'
 import { changeClusterId, type Identity } from './identity.ts'
 import { REFUSED_FILE } from './rollback-detection.ts'
@@ -27,21 +29,32 @@ export function acceptRestoredImage(disk: Disk, identity: Identity, clusterId: C
  * The latest image may have committed entries that all others lack. It could never follow a leader
  * without them, so the first elections after a restore need the votes of all voters.
  */
-export class RestoreWait {
+export class RestoreWait implements Part {
   needsAllVotes: boolean
-  readonly #disk: Disk
+  readonly #deps: Pick<NodeDeps, 'clock' | 'disk' | 'logger'>
+  readonly #hasCaughtUp: () => boolean
   readonly #endsAt: number
+  #warnAt: number
 
-  constructor({ disk, clock }: { readonly disk: Disk; readonly clock: Clock }) {
-    this.#disk = disk
-    this.needsAllVotes = disk.size(RESTORED_FILE) >= 0
-    this.#endsAt = clock.monotonic() + WAIT_MS_MAX
+  constructor(deps: Pick<NodeDeps, 'clock' | 'disk' | 'logger'>, hasCaughtUp: () => boolean) {
+    this.#deps = deps
+    this.#hasCaughtUp = hasCaughtUp
+    this.needsAllVotes = deps.disk.size(RESTORED_FILE) >= 0
+    this.#endsAt = deps.clock.monotonic() + WAIT_MS_MAX
+    this.#warnAt = deps.clock.monotonic() + ABSENT_MS
   }
 
   /** Throws DiskFault. */
-  tick(now: number, hasCaughtUp: () => boolean): void {
-    if (!this.needsAllVotes || (now < this.#endsAt && !hasCaughtUp())) return
-    this.needsAllVotes = false
-    if (this.#disk.size(RESTORED_FILE) >= 0) this.#disk.remove(RESTORED_FILE)
+  tick(now: number): void {
+    if (!this.needsAllVotes) return
+    const { disk, logger } = this.#deps
+    if (now >= this.#endsAt || this.#hasCaughtUp()) {
+      this.needsAllVotes = false
+      if (disk.size(RESTORED_FILE) >= 0) disk.remove(RESTORED_FILE)
+    } else if (now >= this.#warnAt) {
+      this.#warnAt = now + RECENT_MS
+      const remainingMs = Math.round(this.#endsAt - now)
+      logger.log('warn', 'waiting for all restored nodes', { remainingMs })
+    }
   }
 }

@@ -6,7 +6,7 @@ import type { VersionRaiser } from '../../migration/version-raiser.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { Part } from '../../runtime/part.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
-import { addressReason, hasCaughtUp, leaderlessReason } from './startup.ts'
+import { addressReason, leaderlessReason } from './startup.ts'
 
 interface ReadinessDeps extends Mesh {
   readonly access: AccessControl
@@ -34,9 +34,7 @@ export class Readiness implements Part {
   }
 
   tick(now: number): void {
-    const { maps, nodeReplicas, restoreWait } = this.#node
-    if (maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
-    restoreWait.tick(now, () => maps.isOpen && [...nodeReplicas.logs()].every(hasCaughtUp))
+    if (this.#node.maps.isOpen) this.#openAt = Math.min(this.#openAt, now)
     this.wasReady ||= this.reasons.length === 0
   }
 
