@@ -7,6 +7,9 @@ export const DIAL_FAILURES: Readonly<Record<DialFailure, string>> = {
   'timed-out': 'the connection timed out',
   'unknown-host': 'the host name is not known',
   unreachable: 'the host is unreachable, or the connection broke',
+  'too-many-clients':
+    'the node closed the connection, probably because it has too many clients; use one client ' +
+    'per process',
   'wrong-key': 'the node has another cluster key, or none',
   'wrong-peer': 'the id of the node differs from the /p2p/ suffix',
   'not-keymesh': 'the server is not a KeyMesh node, or this is its port for another protocol',

@@ -26,6 +26,8 @@ export type DialFailure =
   | 'unknown-host'
   /** There is no route to the host, or the connection broke. */
   | 'unreachable'
+  /** The node has ended the connection in reply to a client's hello, as it does at its limit. */
+  | 'too-many-clients'
   /** The cluster keys differ, or only one side has a key. */
   | 'wrong-key'
   /** The peer's id differs from the `/p2p` suffix of the address. */

@@ -457,7 +457,11 @@ export class Links implements Transport {
       if (current?.previous !== undefined) this.#abort(current.previous, reason)
       this.#notify((handlers) => handlers.down(peer, reason))
     } else if (conn.isRenewal) this.#renewals.onFailed(conn)
-    else if (dialAddress !== undefined) this.#reportDialFailure(dialAddress, failure)
+    else if (dialAddress !== undefined) {
+      // The node cannot say why: released clients take any new greeting for an incompatible node.
+      const isRefused = failure === 'unreachable' && this.#role === 'client' && conn.hasSentHello
+      this.#reportDialFailure(dialAddress, isRefused ? 'too-many-clients' : failure)
+    }
   }
 
   #abort(conn: PeerConnection, reason: string): void {

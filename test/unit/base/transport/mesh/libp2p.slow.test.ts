@@ -89,6 +89,7 @@ test('nodes can still connect when the client limit is reached', async () => {
   const [, , late] = clients as [Recorder, Recorder, Recorder]
   late.transport.dial(a.address())
   await until(() => late.failures.length === 1, 'the refusal')
+  expect(late.failures).toEqual([{ address: a.address(), failure: 'too-many-clients' }])
   const b = new Recorder(await stage.open('node'), 'b')
   b.transport.dial(a.address())
   await until(() => b.links.size === 1, 'the link of a node')
