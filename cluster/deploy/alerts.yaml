@@ -99,13 +99,15 @@ groups:
           summary: "{{ $labels.instance }} is overloaded and rejects requests"
 
       - alert: KeyMeshDiskFilling
-        # A slow trend must last for half an hour. A disk that fills within the hour cannot wait.
+        # The sooner the disk is full, the shorter the time for which its trend must have lasted.
         expr: >-
           (predict_linear(keymesh_disk_room_bytes[1h], 6 * 3600) < 0
-          and predict_linear(keymesh_disk_room_bytes[1h] offset 25m, 6 * 3600) < 0
-          or predict_linear(keymesh_disk_room_bytes[10m], 3600) < 0)
+          and predict_linear(keymesh_disk_room_bytes[1h] offset 28m, 6 * 3600) < 0
+          or predict_linear(keymesh_disk_room_bytes[10m], 3600) < 0
+          and predict_linear(keymesh_disk_room_bytes[10m] offset 3m, 3600) < 0
+          or predict_linear(keymesh_disk_room_bytes[2m], 1200) < 0)
           and keymesh_disk_level == 0
-        for: 5m
+        for: 2m
         labels: { severity: warning }
         annotations:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshdiskfilling'
@@ -283,6 +285,8 @@ groups:
           "limit", "HTTP connections", "", "")
           or label_replace(keymesh_redis_connections / keymesh_redis_connections_limit > 0.8,
           "limit", "Redis connections", "", "")
+          or label_replace(keymesh_peer_links{peer="clients"} / ignoring (peer) keymesh_client_links_limit > 0.8,
+          "limit", "client connections", "", "")
         for: 1m
         labels: { severity: warning }
         annotations:

@@ -1,6 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
+import { connect as connectClient } from 'keymesh'
 import { expect, onTestFinished, test } from 'vitest'
 import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { ONE_NODE, scrape, Timeline } from './scraping.ts'
@@ -35,19 +36,24 @@ async function leak({ port, hostname }: URL, protocol: Protocol): Promise<boolea
   })
 }
 
-async function start(sandbox: NodeSandbox, protocol: Protocol) {
+async function launch(sandbox: NodeSandbox, filesMax: number) {
   const flags = ['--listen', '--http', '--redis', '--monitor']
   const addresses = flags.flatMap((flag) => [flag, '127.0.0.1:0'])
   const args = ['--data', join(sandbox.directory, 'data'), ...ONE_NODE, ...addresses]
-  const node = sandbox.run('node', args, { launcher: ['prlimit', `--nofile=${FILES_MAX}`] })
+  const node = sandbox.run('node', args, { launcher: ['prlimit', `--nofile=${filesMax}`] })
   await node.ready(READY_MS_MAX)
   const urls = JSON.parse(/^.*"msg":"listening".*$/m.exec(node.log)?.[0] ?? '')
+  return { node, urls, monitor: new URL(urls.monitor).origin }
+}
+
+async function start(sandbox: NodeSandbox, protocol: Protocol) {
+  const { node, urls, monitor } = await launch(sandbox, FILES_MAX)
   const leakSome = async (): Promise<boolean> => {
     const all = Array.from({ length: CONNECTIONS_PER_SCRAPE }, () => new URL(urls[protocol]))
     return (await Promise.all(all.map((url) => leak(url, protocol)))).every(Boolean)
   }
   expect(await leakSome()).toBe(true)
-  return { node, leakSome, monitor: new URL(urls.monitor).origin }
+  return { node, leakSome, monitor }
 }
 
 test.each<Protocol>(['redis', 'http'])('leaked %s connections are reported', async (protocol) => {
@@ -56,6 +62,26 @@ test.each<Protocol>(['redis', 'http'])('leaked %s connections are reported', asy
   const timeline = new Timeline(await scrape(monitor))
   const incident = timeline.healthyFor(2)
   while (await leakSome()) timeline.add(await scrape(monitor))
+  incident.expectBefore('KeyMeshFileDescriptors', timeline.nowMs, 3)
+})
+
+// Scaled further: the node takes about 100 clients instead of 1,200, and the leak is 4 a minute.
+test('clients that a program never closes are reported', async () => {
+  await using sandbox = new NodeSandbox()
+  const { urls, monitor } = await launch(sandbox, 512)
+  await using clients = new AsyncDisposableStack()
+  const leakClient = async (): Promise<void> =>
+    void clients.use(await connectClient({ seeds: urls.p2p, timeout: 3_000 }))
+  await leakClient()
+  const timeline = new Timeline(await scrape(monitor))
+  const incident = timeline.healthyFor(2)
+  const leakAll = async (): Promise<void> => {
+    for (let i = 0; i < 200; i++) {
+      await leakClient()
+      timeline.add(await scrape(monitor))
+    }
+  }
+  await expect(leakAll()).rejects.toThrow('it has too many clients')
   incident.expectBefore('KeyMeshFileDescriptors', timeline.nowMs, 3)
 })
 

@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { limitsForDisk, NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import { dataKey } from '../../../src/core/state/rows/row-keys.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { MINUTE_MS } from '../../support/alerts/promtool.ts'
+import { MINUTE_MS, ruleOf } from '../../support/alerts/promtool.ts'
 import { fill, missingKeys } from '../../support/simulation/cluster.ts'
 import { limitStore } from '../faults/disk-space.ts'
 import { nodeOf } from '../health/fixture.ts'
@@ -27,7 +27,10 @@ function restartDamaged(node: SimulatedNode, key: string): void {
 // A prediction is slowest if the whole window that it needs was calm.
 test.each([
   { calm: 60, filling: 120, margin: 60 },
-  { calm: 10, filling: 30, margin: 15 }
+  { calm: 10, filling: 30, margin: 15 },
+  { calm: 10, filling: 15, margin: 10 },
+  { calm: 10, filling: 10, margin: 6 },
+  { calm: 10, filling: 5, margin: 2 }
 ])('a disk that fills in $filling minutes leaves $margin to act', ({ calm, filling, margin }) => {
   const cluster = startNodes(1)
   const node = nodeOf(cluster, 1)
@@ -41,6 +44,24 @@ test.each([
   }
   expect(writes.firstFailure).toMatchObject({ code: 'unavailable' })
   incident.expectBefore('KeyMeshDiskFilling', monitor.nowMs, margin)
+})
+
+test('a file that takes a third of the free space for a minute is not reported', () => {
+  const cluster = startNodes(1)
+  const node = nodeOf(cluster, 1)
+  const fileBytes = 1_000 * MIB
+  limitStore(node, LOW_BYTES + 3 * fileBytes)
+  const monitor = new Monitor(cluster)
+  // Each time, the file appears at another point between two evaluations of the rules.
+  for (let i = 0; i < 4; i++) {
+    monitor.run(14.25)
+    node.store.bytesMax -= fileBytes
+    monitor.run(1)
+    node.store.bytesMax += fileBytes
+  }
+  monitor.run(10)
+  const onsets = monitor.recording.onsetsOf(ruleOf('KeyMeshDiskFilling'))
+  expect(new Set(onsets.map(({ state }) => state))).toEqual(new Set(['pending']))
 })
 
 test('one low disk is reported while writes succeed, and then the failures after a second', () => {

@@ -392,6 +392,11 @@ const REQUEST_METRICS: readonly Metric<MetricsSource>[] = [
 
 const LINK_METRICS: readonly Metric<MetricsSource>[] = [
   perPeer('gauge', 'keymesh_peer_links', 'Open links.', (peer) => peer.links),
+  gauge(
+    'keymesh_client_links_limit',
+    'Library clients beyond this number are refused. The token port allows as many again.',
+    ({ server }) => server.deps.transport.clientsMax
+  ),
   perPeer(
     'gauge',
     'keymesh_peer_queued_bytes',
