@@ -39,6 +39,7 @@ export class ConnectionGrants {
   /**
    * The grants of one filter share a listener, which would repeat or drop the messages that were
    * queued with another QoS. So this raises them all to the highest, and returns those to store.
+   * It changes them in place, `grant` included: the caller answers the client with its new QoS.
    */
   add(grant: Grant): Grant[] {
     const asked = askedOf(grant).topic
