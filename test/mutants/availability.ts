@@ -343,5 +343,17 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
         to: "this.level !== 'ok' || usableBytes() < NEARLY"
       }
     ]
+  },
+  {
+    id: 'M7981',
+    detectedBy: 'test/simulation/requests/overload.long.test.ts',
+    description: 'the throttle rejects calls regardless of how long they have waited',
+    edits: [
+      {
+        file: 'src/client/routing/dispatch.ts',
+        from: 'retriesOverload(call) ? call.attempt : undefined',
+        to: 'undefined'
+      }
+    ]
   }
 ]

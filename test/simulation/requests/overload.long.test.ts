@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { assert } from '../../../src/base/platform/assert.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -144,6 +145,31 @@ test('no request fails two seconds after a disk stall', () => {
   expect(codes.length).toBeGreaterThan(300)
   expect(codes.filter((code) => code !== '')).toEqual([])
   load.stop()
+})
+
+test.each([512, 1_000])('none of %i callers times out while newer calls pass it', (callers) => {
+  const shape = { nodes: 1, replicas: 1, partitions: 4, clients: 1, limits: {} }
+  const cluster = new SimulatedCluster(new Simulator('waiting'), shape)
+  cluster.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
+  const [node, client] = [cluster.nodes[0], cluster.clients[0]]
+  assert(node !== undefined && client !== undefined, 'the cluster has a node and a client')
+  node.disk.syncDelayMs = 400
+  const failures: string[] = []
+  let calls = 0
+  const put = (): void => {
+    const operation = { type: 'put', key: utf8(`key ${calls++}`), value: utf8('v') } as const
+    const options = { timeoutMs: 5_000, queues: true }
+    client.router.call({ kind: 'mutate', operation }, options, (outcome) => {
+      if (!outcome.ok) failures.push(outcome.failure.code)
+      client.process.timers.after(0, put)
+    })
+  }
+  for (let i = 0; i < callers; i++) put()
+  cluster.run(20_000)
+  expect(node.server?.requestLog.shed).toBeGreaterThan(callers)
+  expect(calls).toBeGreaterThan(10 * callers)
+  expect(failures).toEqual([])
 })
 
 test('an idle partition at its session limit accepts new clients later', () => {

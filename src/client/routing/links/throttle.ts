@@ -1,4 +1,5 @@
 import type { Random } from '../../../base/platform/random.ts'
+import { sum } from '../../../base/platform/sum.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { LoadClass } from '../calls/call.ts'
 
@@ -21,9 +22,11 @@ const RAMP_UP_MS = 1_200
 const RAMP_UP_BASE = 4
 const HALVING_MS = 500
 const RANDOM_RANGE = 1_024
+/** Calls with this many earlier attempts, or more, have the same rank. */
+const ATTEMPTS_MAX = 15
 
 /**
- * Counts the calls to an overloaded node, and how many of them it accepted. Both counts are halved
+ * Counts the calls to an overloaded node, and how many of them it accepted. All counts are halved
  * periodically.
  */
 interface OverloadState {
@@ -31,6 +34,8 @@ interface OverloadState {
   halvedAt: number
   calls: number
   accepts: number
+  /** The calls that retry, by the number of their earlier attempts. */
+  byAttempt: number[]
 }
 
 /**
@@ -64,7 +69,8 @@ export class Throttle {
     this.#until = Math.max(this.#until, until)
     const state = this.#stateOf(node, load, now)
     if (state === undefined) {
-      this.#shedding[load].set(node, { until, halvedAt: now, calls: 1, accepts: 0 })
+      const byAttempt = new Array<number>(ATTEMPTS_MAX + 1).fill(0)
+      this.#shedding[load].set(node, { until, halvedAt: now, calls: 1, accepts: 0, byAttempt })
       return
     }
     state.until = Math.max(until, state.until)
@@ -80,8 +86,11 @@ export class Throttle {
     state.accepts++
   }
 
-  /** Returns 0 if a call may be sent now, otherwise the retry delay. */
-  waitMs(node: NodeId, load: LoadClass, now: number): number {
+  /**
+   * Returns 0 if a call may be sent now, otherwise the retry delay. A call that retries passes its
+   * `attempt`, counted from 0.
+   */
+  waitMs(node: NodeId, load: LoadClass, now: number, attempt?: number): number {
     if (this.#shedding[load].size === 0) return 0
     const state = this.#stateOf(node, load, now)
     if (state === undefined) return 0
@@ -91,7 +100,9 @@ export class Throttle {
       rampMs === 0 ? accepts : (accepts + RAMP_UP_BASE) * 2 ** (rampMs / DOUBLING_MS)
     // The rejection probability from "Site Reliability Engineering", chapter 21.
     const excess = (calls - SURPLUS * allowance) / calls
-    if (this.#random.below(RANDOM_RANGE) >= excess * RANDOM_RANGE) return 0
+    const draw = this.#random.below(RANDOM_RANGE) / RANDOM_RANGE
+    const rank = attempt === undefined ? draw : rankOf(state.byAttempt, attempt, draw)
+    if (rank >= excess) return 0
     state.calls++
     return Math.max(WAIT_MS_MIN, until - now)
   }
@@ -113,7 +124,19 @@ export class Throttle {
       state.halvedAt = now
       state.calls /= 2
       state.accepts /= 2
+      state.byAttempt = state.byAttempt.map((count) => count / 2)
     }
     return state
   }
+}
+
+/**
+ * Counts a call, and returns the share of the recent calls that have waited less; `draw` breaks
+ * ties. If rejections were random instead, some calls would time out while newer ones passed.
+ */
+function rankOf(byAttempt: number[], attempt: number, draw: number): number {
+  const index = Math.min(attempt, ATTEMPTS_MAX)
+  const equal = (byAttempt[index] as number) + 1
+  byAttempt[index] = equal
+  return (sum(byAttempt.slice(0, index)) + draw * equal) / sum(byAttempt)
 }

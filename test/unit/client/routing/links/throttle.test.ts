@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { sum } from '../../../../../src/base/platform/sum.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { NodeId } from '../../../../../src/base/protocol/ids.ts'
 import type { Reply } from '../../../../../src/base/protocol/request.ts'
@@ -266,6 +267,29 @@ test('an overloaded node is sent little more than it accepts', () => {
   expect(throttle.isActive(2_101)).toBe(true)
   expect(throttle.isActive(3_301)).toBe(false)
   for (let i = 0; i < 1_000; i++) expect(throttle.waitMs('node', 'mutate', 3_301)).toBe(0)
+})
+
+test('the calls that have waited longest are sent first, and no more are sent', () => {
+  const throttle = new Throttle(new Simulator('ranks').random)
+  throttle.onRejected('node', 'mutate', 100, 0)
+  const sent = new Map([0, 1, 40, undefined].map((attempt) => [attempt, 0]))
+  // The node accepts 10 of the 40 calls per millisecond.
+  for (let now = 1; now <= 1_000; now++) {
+    const before = sum(sent.values())
+    for (let i = 0; i < 10; i++) {
+      for (const [attempt, count] of sent)
+        if (throttle.waitMs('node', 'mutate', now, attempt) === 0) sent.set(attempt, count + 1)
+    }
+    for (let i = 0; i < 10; i++) throttle.onAccepted('node', 'mutate')
+    for (let i = before + 10; i < sum(sent.values()); i++)
+      throttle.onRejected('node', 'mutate', 100, now)
+  }
+  expect(sent.get(0)).toBeLessThan(100)
+  expect(sent.get(1)).toBeLessThan(1_000)
+  expect(sent.get(40)).toBeGreaterThan(7_000)
+  // A call that does not retry cannot wait for its turn, so it keeps its chance.
+  expect(sent.get(undefined)).toBeGreaterThan(2_000)
+  expect(sum(sent.values())).toBeLessThan(15_000)
 })
 
 test('after the wait, the rate ramps up fully in just over a second', () => {
