@@ -347,12 +347,12 @@ export const AVAILABILITY_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7981',
     detectedBy: 'test/simulation/requests/overload.long.test.ts',
-    description: 'the throttle rejects calls regardless of how long they have waited',
+    description: 'the throttle rejects calls regardless of their attempts',
     edits: [
       {
         file: 'src/client/routing/dispatch.ts',
-        from: 'retriesOverload(call) ? call.attempt : undefined',
-        to: 'undefined'
+        from: 'loadOf(call), now, priority)',
+        to: 'loadOf(call), now)'
       }
     ]
   }

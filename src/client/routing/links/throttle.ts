@@ -22,8 +22,17 @@ const RAMP_UP_MS = 1_200
 const RAMP_UP_BASE = 4
 const HALVING_MS = 500
 const RANDOM_RANGE = 1_024
-/** Calls with this many earlier attempts, or more, have the same rank. */
-const ATTEMPTS_MAX = 15
+/**
+ * Each attempt raises the priority of a call, up to this one. It is low, so that calls with long
+ * timeouts cannot outrank all others during a long overload.
+ */
+const PRIORITY_MAX = 4
+/** A call with less time left has few attempts left, and gets the highest priority. */
+const URGENT_MS = 2_000
+
+/** The priority of a call that would be retried after a rejection. `attempt` counts from 0. */
+export const priorityOf = (attempt: number, remainingMs: number): number =>
+  remainingMs <= URGENT_MS ? PRIORITY_MAX : Math.min(attempt, PRIORITY_MAX)
 
 /**
  * Counts the calls to an overloaded node, and how many of them it accepted. All counts are halved
@@ -34,8 +43,8 @@ interface OverloadState {
   halvedAt: number
   calls: number
   accepts: number
-  /** The calls that retry, by the number of their earlier attempts. */
-  byAttempt: number[]
+  /** The calls that have a priority, by that priority. */
+  byPriority: number[]
 }
 
 /**
@@ -69,8 +78,8 @@ export class Throttle {
     this.#until = Math.max(this.#until, until)
     const state = this.#stateOf(node, load, now)
     if (state === undefined) {
-      const byAttempt = new Array<number>(ATTEMPTS_MAX + 1).fill(0)
-      this.#shedding[load].set(node, { until, halvedAt: now, calls: 1, accepts: 0, byAttempt })
+      const byPriority = new Array<number>(PRIORITY_MAX + 1).fill(0)
+      this.#shedding[load].set(node, { until, halvedAt: now, calls: 1, accepts: 0, byPriority })
       return
     }
     state.until = Math.max(until, state.until)
@@ -87,10 +96,10 @@ export class Throttle {
   }
 
   /**
-   * Returns 0 if a call may be sent now, otherwise the retry delay. A call that retries passes its
-   * `attempt`, counted from 0.
+   * Returns 0 if a call may be sent now, otherwise the retry delay. Calls without a priority are
+   * rejected at random.
    */
-  waitMs(node: NodeId, load: LoadClass, now: number, attempt?: number): number {
+  waitMs(node: NodeId, load: LoadClass, now: number, priority?: number): number {
     if (this.#shedding[load].size === 0) return 0
     const state = this.#stateOf(node, load, now)
     if (state === undefined) return 0
@@ -101,7 +110,7 @@ export class Throttle {
     // The rejection probability from "Site Reliability Engineering", chapter 21.
     const excess = (calls - SURPLUS * allowance) / calls
     const draw = this.#random.below(RANDOM_RANGE) / RANDOM_RANGE
-    const rank = attempt === undefined ? draw : rankOf(state.byAttempt, attempt, draw)
+    const rank = priority === undefined ? draw : rankOf(state.byPriority, priority, draw)
     if (rank >= excess) return 0
     state.calls++
     return Math.max(WAIT_MS_MIN, until - now)
@@ -124,19 +133,18 @@ export class Throttle {
       state.halvedAt = now
       state.calls /= 2
       state.accepts /= 2
-      state.byAttempt = state.byAttempt.map((count) => count / 2)
+      state.byPriority = state.byPriority.map((count) => count / 2)
     }
     return state
   }
 }
 
 /**
- * Counts a call, and returns the share of the recent calls that have waited less; `draw` breaks
- * ties. If rejections were random instead, some calls would time out while newer ones passed.
+ * Counts a call, and returns the share of the recent calls that have a lower priority; `draw`
+ * breaks ties. With random rejections, some calls would time out while newer ones passed.
  */
-function rankOf(byAttempt: number[], attempt: number, draw: number): number {
-  const index = Math.min(attempt, ATTEMPTS_MAX)
-  const equal = (byAttempt[index] as number) + 1
-  byAttempt[index] = equal
-  return (sum(byAttempt.slice(0, index)) + draw * equal) / sum(byAttempt)
+function rankOf(byPriority: number[], priority: number, draw: number): number {
+  const equal = (byPriority[priority] as number) + 1
+  byPriority[priority] = equal
+  return (sum(byPriority.slice(0, priority)) + draw * equal) / sum(byPriority)
 }

@@ -4,7 +4,7 @@ import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { NodeId } from '../../../../../src/base/protocol/ids.ts'
 import type { Reply } from '../../../../../src/base/protocol/request.ts'
 import type { RequestOptions } from '../../../../../src/client/routing/calls/types.ts'
-import { Throttle } from '../../../../../src/client/routing/links/throttle.ts'
+import { priorityOf, Throttle } from '../../../../../src/client/routing/links/throttle.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 import { ModelCluster, NO_FAULTS } from '../model-cluster.ts'
 import { groupOf, others, warmCluster } from '../warm.ts'
@@ -269,27 +269,35 @@ test('an overloaded node is sent little more than it accepts', () => {
   for (let i = 0; i < 1_000; i++) expect(throttle.waitMs('node', 'mutate', 3_301)).toBe(0)
 })
 
-test('the calls that have waited longest are sent first, and no more are sent', () => {
+/** Offers 10 calls of each priority per millisecond, of which the node accepts 10 in all. */
+function sentOf(priorities: readonly (number | undefined)[]): number[] {
   const throttle = new Throttle(new Simulator('ranks').random)
   throttle.onRejected('node', 'mutate', 100, 0)
-  const sent = new Map([0, 1, 40, undefined].map((attempt) => [attempt, 0]))
-  // The node accepts 10 of the 40 calls per millisecond.
+  let sent = priorities.map(() => 0)
   for (let now = 1; now <= 1_000; now++) {
-    const before = sum(sent.values())
-    for (let i = 0; i < 10; i++) {
-      for (const [attempt, count] of sent)
-        if (throttle.waitMs('node', 'mutate', now, attempt) === 0) sent.set(attempt, count + 1)
-    }
+    const isSent = (i: number) => throttle.waitMs('node', 'mutate', now, priorities[i]) === 0
+    const before = sum(sent)
+    for (let i = 0; i < 10; i++) sent = sent.map((count, j) => count + Number(isSent(j)))
     for (let i = 0; i < 10; i++) throttle.onAccepted('node', 'mutate')
-    for (let i = before + 10; i < sum(sent.values()); i++)
-      throttle.onRejected('node', 'mutate', 100, now)
+    for (let i = before + 10; i < sum(sent); i++) throttle.onRejected('node', 'mutate', 100, now)
   }
-  expect(sent.get(0)).toBeLessThan(100)
-  expect(sent.get(1)).toBeLessThan(1_000)
-  expect(sent.get(40)).toBeGreaterThan(7_000)
-  // A call that does not retry cannot wait for its turn, so it keeps its chance.
-  expect(sent.get(undefined)).toBeGreaterThan(2_000)
-  expect(sum(sent.values())).toBeLessThan(15_000)
+  expect(sum(sent)).toBeLessThan(1.2 * 10_000)
+  return sent
+}
+
+test('calls with more attempts are sent first', () => {
+  const priorities = [0, 1, 3].map((attempt) => priorityOf(attempt, 4_000))
+  const [first, second, fourth, unranked] = sentOf([...priorities, undefined])
+  expect(first).toBeLessThan(100)
+  expect(second).toBeLessThan(1_000)
+  expect(fourth).toBeGreaterThan(7_000)
+  // A call that is not retried cannot wait for its turn, so it keeps its chance.
+  expect(unranked).toBeGreaterThan(2_000)
+})
+
+test('a call with a long timeout does not outrank those with short ones', () => {
+  const sent = sentOf([priorityOf(50, 10_000), priorityOf(5, 4_000), priorityOf(0, 1_000)])
+  expect(Math.min(...sent)).toBeGreaterThan(3_000)
 })
 
 test('after the wait, the rate ramps up fully in just over a second', () => {
