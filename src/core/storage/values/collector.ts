@@ -81,6 +81,11 @@ const MIB = 1024 * 1024
 const STEP_BYTES = 4 * MIB
 const STEP_ROWS = 512
 /**
+ * The prefetches that a step has in the queue for the threads, which it shares with all requests.
+ * With fewer, writes pile up behind the step until they are refused. More would starve requests.
+ */
+const CONCURRENT_PREFETCHES = 64
+/**
  * Steps and flushes take turns, and a flush has thousands of rows under full load. So a step grows
  * by a page of STEP_ROWS for each such part by which the garbage exceeds its limit.
  */
@@ -469,7 +474,8 @@ export class Collector {
       fetchAll(
         needsValues ? keys : keys.filter((key) => !reader.hasLocation(key)),
         (key, end) => reader.prefetch(key, needsValues, budget, end),
-        () => done(fault, entries)
+        () => done(fault, entries),
+        CONCURRENT_PREFETCHES
       )
     })
   }

@@ -85,6 +85,40 @@ describe('medium values', () => {
     expect(rows.pageCache.blockingReads).toEqual([])
   })
 
+  test('a cold collection and busy callers share the disk, so that neither waits long', () => {
+    const large = { ...VALUE_LIMITS, valueFileBytes: 500_000, locationMisses: 1e9 }
+    const harness = new SeparatedHarness('shared disk', { version: 5, limits: large })
+    put(harness, numbers(500), 'old')
+    put(harness, numbers(250), 'new')
+    harness.crash()
+    const { rows, sim } = harness
+    rows.pageCache.readMs = 0.001
+    // The disk serves one lookup per millisecond, in order.
+    const { timers } = sim.spawn('disk')
+    const prefetch = rows.prefetch.bind(rows)
+    let freeAt = 0
+    rows.prefetch = (key, done) => {
+      freeAt = Math.max(freeAt, sim.now) + 1
+      timers.after(freeAt - sim.now, () => prefetch(key, done))
+    }
+    const longest = { read: 0, write: 0 }
+    const read = (startedAt: number): void =>
+      rows.prefetch(keyOf('other'), () => {
+        longest.read = Math.max(longest.read, sim.now - startedAt)
+        read(sim.now)
+      })
+    for (let i = 0; i < 64; i++) read(sim.now)
+    for (let i = 0; i < 30; i++) {
+      harness.collect(100)
+      const startedAt = sim.now
+      expect(harness.write([{ key: keyOf('small'), value: utf8('v') }])).toBeUndefined()
+      longest.write = Math.max(longest.write, sim.now - startedAt)
+    }
+    expect(harness.diskBytes).toBe(500_000)
+    expect(longest.write).toBeLessThan(800)
+    expect(longest.read).toBeLessThan(200)
+  })
+
   test('the head of a value needs no value file', () => {
     const harness = new SeparatedHarness('head', { version: 5, limits })
     put(harness, [0], 'old')
