@@ -1,7 +1,7 @@
 import type { Random } from '../../../base/platform/random.ts'
 import { sum } from '../../../base/platform/sum.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import type { LoadClass } from '../calls/call.ts'
+import type { Call, LoadClass } from '../calls/call.ts'
 
 /** Caps the wait that a node requests, because the node may recover sooner. */
 const WAIT_MS_MAX = 1_000
@@ -27,12 +27,20 @@ const RANDOM_RANGE = 1_024
  * timeouts cannot outrank all others during a long overload.
  */
 const PRIORITY_MAX = 4
-/** A call with less time left has few attempts left, and gets the highest priority. */
+/**
+ * A call with less time left gets the highest priority, once it has used half of its timeout.
+ * Without that condition, calls with short timeouts would always outrank the others.
+ */
 const URGENT_MS = 2_000
 
 /** The priority of a call that would be retried after a rejection. `attempt` counts from 0. */
-export const priorityOf = (attempt: number, remainingMs: number): number =>
-  remainingMs <= URGENT_MS ? PRIORITY_MAX : Math.min(attempt, PRIORITY_MAX)
+export function priorityOf(
+  { attempt, deadline, timeoutMs }: Pick<Call, 'attempt' | 'deadline' | 'timeoutMs'>,
+  now: number
+): number {
+  const isUrgent = deadline - now <= Math.min(URGENT_MS, timeoutMs / 2)
+  return isUrgent ? PRIORITY_MAX : Math.min(attempt, PRIORITY_MAX)
+}
 
 /**
  * Counts the calls to an overloaded node, and how many of them it accepted. All counts are halved

@@ -285,8 +285,11 @@ function sentOf(priorities: readonly (number | undefined)[]): number[] {
   return sent
 }
 
+const priority = (attempt: number, leftMs: number, timeoutMs = 5_000): number =>
+  priorityOf({ attempt, deadline: leftMs, timeoutMs }, 0)
+
 test('calls with more attempts are sent first', () => {
-  const priorities = [0, 1, 3].map((attempt) => priorityOf(attempt, 4_000))
+  const priorities = [0, 1, 3].map((attempt) => priority(attempt, 4_000))
   const [first, second, fourth, unranked] = sentOf([...priorities, undefined])
   expect(first).toBeLessThan(100)
   expect(second).toBeLessThan(1_000)
@@ -296,8 +299,13 @@ test('calls with more attempts are sent first', () => {
 })
 
 test('a call with a long timeout does not outrank those with short ones', () => {
-  const sent = sentOf([priorityOf(50, 10_000), priorityOf(5, 4_000), priorityOf(0, 1_000)])
+  const sent = sentOf([priority(50, 10_000, 30_000), priority(5, 4_000), priority(1, 500, 1_000)])
   expect(Math.min(...sent)).toBeGreaterThan(3_000)
+})
+
+test('a new call with a short timeout does not outrank other new calls', () => {
+  const sent = sentOf([priority(0, 1_500, 1_500), priority(0, 5_000)])
+  expect(Math.min(...sent)).toBeGreaterThan(4_500)
 })
 
 test('after the wait, the rate ramps up fully in just over a second', () => {
