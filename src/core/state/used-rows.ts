@@ -5,12 +5,14 @@ import { partsOf } from '../../base/protocol/operations.ts'
 import { CHUNK } from '../../base/protocol/redis/chunks.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
 import { partNeededBy } from './keys/keys.ts'
-import { pageKey } from './redis/pages.ts'
+import { ownerRowOf, pageKey } from './redis/pages.ts'
 import { dataLookup, idempotencyRowKey } from './rows/row-keys.ts'
 import type { RecordPart, UsedRow } from './rows/rows.ts'
 import type { StateMachine } from './state-machine.ts'
 
 const NONE = [] as const
+/** With this many pages, it pays to look up first whether their page set is new. */
+const MANY_PAGES = 16
 
 /**
  * The rows that applying `command` will probably read, so that they can be fetched ahead. A row
@@ -90,6 +92,10 @@ class RowList {
 
   #addPages(write: DataOperation): void {
     const { pageSet, pages = NONE } = (write.type === 'put' && write.paged) || {}
-    if (pageSet !== undefined) for (const { page } of pages) this.add(pageKey(pageSet, page))
+    if (pageSet === undefined) return
+    const { group } = this.#state
+    const owner = pages.length >= MANY_PAGES ? ownerRowOf(pageKey(pageSet, 0)) : undefined
+    for (const { page } of pages)
+      this.all.push({ group, key: pageKey(pageSet, page), part: 'whole', owner })
   }
 }

@@ -56,6 +56,7 @@ import {
 import type { StateSpace } from './values/background-room.ts'
 import type { RowWrite, UnflushedRow } from './values/offloaded-row.ts'
 import { SeparatedStore, VALUE_LIMITS, type ValueLimits } from './values/separated-store.ts'
+import type { PrefetchBudget } from './values/value-reader.ts'
 
 /*
  * The states of all groups of a node are in one LevelDB, and this cache is in front of it. Applying
@@ -302,8 +303,19 @@ export class WriteBackCache {
     const needed = rows.filter(({ group, key, part }) => this.#group(group).needsStore(key, part))
     if (needed.length === 0) return false
     const budget = { bytes: bytesMax }
-    fetchAll(needed, (row, end) => this.#group(row.group).prefetch(row, budget, end), done)
+    const byOwner = [...Map.groupBy(needed, ({ owner }) => owner).values()]
+    fetchAll(byOwner, (some, end) => this.#prefetchIfStored(some, budget, end), done, 1)
     return true
+  }
+
+  /** Skips `rows` if their common owner is absent, because none of them is stored then. */
+  #prefetchIfStored(rows: readonly UsedRow[], budget: PrefetchBudget, done: () => void): void {
+    const { group, owner } = rows[0] as UsedRow
+    const fetch = (): void =>
+      fetchAll(rows, (row, end) => this.#group(row.group).prefetch(row, budget, end), done)
+    if (owner === undefined) return fetch()
+    const key = stateKey(this.#group(group).prefix, owner)
+    this.#rows.prefetch(key, (stored) => (stored === undefined ? done() : fetch()))
   }
 
   flushedRows(group: GroupId): FlushedRows {

@@ -222,3 +222,20 @@ test.each([
   cluster.run(500)
   expect(blockingReads(cluster)).toEqual([])
 })
+
+test('a new Redis value does not wait for lookups of its pages, which are not stored', () => {
+  const { cluster } = startCold('new pages', 1_000, 'sets')
+  const redis = new Connection(cluster)
+  const startedAt = cluster.sim.now
+  expect(redis.run(['set', 'long', 'v'.repeat(2_000_000)])).toBe('OK')
+  expect(cluster.sim.now - startedAt).toBeLessThan(4_000)
+})
+
+test('followers fetch the stored pages of a Redis write that changes many', () => {
+  const { cluster } = startCold('many pages', 5, 'sets', { fill: fillRedis })
+  const redis = new Connection(cluster)
+  const changes = FIELDS.flatMap((field) => [field, 'new'.padEnd(60)])
+  expect(redis.run(['hset', 'h0', ...changes])).toBe(0)
+  cluster.run(500)
+  expect(blockingReads(cluster)).toEqual([])
+})

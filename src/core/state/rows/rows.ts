@@ -33,6 +33,8 @@ export interface UsedRow {
   readonly group: GroupId
   readonly key: Uint8Array
   readonly part: RecordPart
+  /** A row without which this one is not stored. The rows of one owner share this array. */
+  readonly owner?: Uint8Array | undefined
 }
 
 export type Row = readonly [key: Uint8Array, value: Uint8Array]
