@@ -82,6 +82,31 @@ test('small writes do not overtake large ones that wait at the leader', async ()
   })
 })
 
+test('a key that only an unused branch writes keeps its order', async () => {
+  await runProgram('branches', ONE_LOG, async ({ clients: [kv] }) => {
+    const carts = upTo(20).map((i) => `cart:${i}`)
+    for (const cart of carts) {
+      const coupon = `${cart}/coupon`
+      await Promise.all([
+        errorOf(
+          kv.batch([
+            { put: cart, value: 'tea' },
+            { increment: 'tea', by: -1, min: 0 }
+          ])
+        ),
+        kv.delete(cart),
+        kv.txn({
+          if: [{ key: coupon, exists: false }],
+          ops: [{ put: coupon, value: 'used' }, { increment: 'changes' }],
+          else: [{ put: cart, value: 'no coupon' }]
+        }),
+        kv.batch([{ put: cart, value: 'coffee' }, { increment: 'changes' }])
+      ])
+    }
+    expect(await kv.getMany(carts)).toEqual(carts.map(() => 'coffee'))
+  })
+})
+
 const PIPELINED: Record<string, (kv: KeyMesh, i: number) => Promise<{ revision: number }>> = {
   puts: (kv, i) => kv.put('key', i),
   'large puts': (kv, i) => kv.put('key', `${i}`.repeat(20_000)),

@@ -34,8 +34,13 @@ interface Series {
 interface Transaction {
   readonly writes: readonly DataOperation[]
   readonly ownSteps: readonly TransactionStep[]
-  /** If set, the first key chooses between two branches with the same steps. */
-  readonly hasCondition: boolean
+  /** If set, `writes` run if the key exists, and `otherwise` if it does not. */
+  readonly condition?: Condition | undefined
+}
+
+interface Condition {
+  readonly key: Uint8Array
+  readonly otherwise: readonly DataOperation[]
 }
 
 type Done = (effects: readonly OrderedWrite[]) => void
@@ -103,10 +108,10 @@ export class WriteOrderWorkload implements Workload {
   #call(series: Series): void {
     const { random } = this.#workers
     const { keys, effects, process } = series
-    const isSingle = random.below(2) > 0
-    const first = this.#workers.oneOf(keys)
-    const others = isSingle ? [] : keys.filter((key) => key !== first && random.below(2) === 0)
-    const writes = [first, ...others].map((key) => this.#drawWrite(key, isSingle))
+    const transaction = random.below(2) > 0 ? undefined : this.#drawTransaction(keys)
+    const writes = transaction
+      ? possibleWrites(transaction)
+      : [this.#drawWrite(this.#workers.oneOf(keys), true)]
     // The process may die before the outcome.
     const index = effects.push(unknown(writes)) - 1
     const done: Done = (known) => {
@@ -114,18 +119,28 @@ export class WriteOrderWorkload implements Workload {
       series.unfinished--
     }
     this.#workers.calls++
-    const cancel = isSingle
-      ? mutate(series.order, writes, done)
-      : transact(series.order, { writes, ...this.#drawExtras() }, done)
+    const cancel = transaction
+      ? transact(series.order, transaction, done)
+      : mutate(series.order, writes, done)
     if (random.below(30) === 0) process.timers.after(random.below(PAUSE_MS_MAX), cancel)
   }
 
-  /** A key of its own usually puts a transaction into several logs, although it shares one key. */
-  #drawExtras(): Omit<Transaction, 'writes'> {
+  #drawTransaction(keys: readonly Uint8Array[]): Transaction {
     const { random, calls } = this.#workers
+    const drawBranch = () => {
+      const first = this.#workers.oneOf(keys)
+      const others = keys.filter((key) => key !== first && random.below(2) === 0)
+      return [first, ...others].map((key) => this.#drawWrite(key, false))
+    }
+    // A key of its own usually puts a transaction into several logs, although it shares one key.
     const key = utf8(`order/own/${calls}`)
     const steps = [[], [{ type: 'delete', key }], [{ type: 'get', key }]] as const
-    return { ownSteps: this.#workers.oneOf(steps), hasCondition: random.below(3) === 0 }
+    const transaction = { writes: drawBranch(), ownSteps: this.#workers.oneOf(steps) }
+    if (random.below(2) === 0) return transaction
+    return {
+      ...transaction,
+      condition: { key: this.#workers.oneOf(keys), otherwise: drawBranch() }
+    }
   }
 
   #drawWrite(key: Uint8Array, isSingle: boolean): DataOperation {
@@ -148,23 +163,27 @@ function mutate(order: WriteOrder, writes: readonly DataOperation[], done: Done)
 }
 
 function transact(order: WriteOrder, transaction: Transaction, done: Done): Cancel {
-  const { writes, ownSteps, hasCondition } = transaction
-  const { key } = writes[0] as DataOperation
-  const steps = [...writes, ...ownSteps]
-  const request = hasCondition
-    ? { if: [{ type: 'exists', key, exists: true } as const], steps, otherwise: steps }
-    : { if: [], steps, otherwise: [] }
+  const { writes, ownSteps, condition } = transaction
+  const request = {
+    if: condition ? [{ type: 'exists', key: condition.key, exists: true } as const] : [],
+    steps: [...writes, ...ownSteps],
+    otherwise: condition ? [...condition.otherwise, ...ownSteps] : []
+  }
   return order.transact(request, { timeoutMs: TIMEOUT_MS }, (outcome) => {
-    if (!outcome.ok) return done(failed(writes, outcome.failure))
-    const existed = hasCondition ? outcome.committed : undefined
+    if (!outcome.ok) return done(failed(possibleWrites(transaction), outcome.failure))
     const effectOf = (operation: DataOperation, i: number): OrderedWrite => ({
       operation,
       result: outcome.results[i] as KeyResult,
-      existed: i === 0 ? existed : undefined
+      existed: operation.key === condition?.key ? outcome.committed : undefined
     })
-    done(writes.map(effectOf))
+    done((condition && !outcome.committed ? condition.otherwise : writes).map(effectOf))
   })
 }
+
+const possibleWrites = ({ writes, condition }: Transaction): readonly DataOperation[] => [
+  ...writes,
+  ...(condition?.otherwise ?? [])
+]
 
 const unknown = (writes: readonly DataOperation[]): readonly OrderedWrite[] =>
   writes.map((operation) => ({ operation, result: 'unknown' }))
