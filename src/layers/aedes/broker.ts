@@ -53,6 +53,8 @@ export interface Connection extends Client {
   _subscriptionCount?: number
   /** Since aedes 2.2, the QoS 2 packets whose PUBREC the persistence is not told of. */
   readonly _unstoredQoS2?: Set<number>
+  /** Sends a packet to this client only. */
+  publish(packet: Packet, done?: Done): void
   once(event: 'connected', listener: () => void): void
   emit(event: 'error', error: unknown): void
   close(): void
@@ -79,6 +81,17 @@ export function refuseMqtt5(broker: Broker): void {
   }
   set(broker.preConnect)
   Object.defineProperty(broker, 'preConnect', { get: () => latest, set })
+}
+
+/**
+ * A packet of `connection.publish` overtakes those that the broker is still storing, and aedes would
+ * then drop them as duplicates. It compares only the numbers of one origin, so this function gives
+ * such packets an origin of their own for each QoS.
+ */
+export function separateDirectPackets(broker: Broker, connection: Connection): void {
+  const publish = connection.publish.bind(connection)
+  connection.publish = (packet, done) =>
+    publish({ brokerId: `direct-${packet.qos ?? 0}@${broker.id}`, ...packet }, done)
 }
 
 /** Asks the broker's hook, with a copy of the will because a hook may change it. */

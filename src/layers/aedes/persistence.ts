@@ -21,6 +21,7 @@ import {
   connectionOf,
   mayPublishWill,
   refuseMqtt5,
+  separateDirectPackets,
   skipDelivery
 } from './broker.ts'
 import { Deliveries } from './deliveries.ts'
@@ -302,6 +303,7 @@ export class ClusterPersistence implements Persistence {
    */
   async #onConnect(connection: Connection): Promise<undefined> {
     this.#emitter?.subscribers.add(connection, Object.keys(connection.subscriptions))
+    separateDirectPackets(this.broker, connection)
     // `Deliveries` must see the PUBREC of a retained message too, to repeat a lost PUBREL.
     if (connection._unstoredQoS2) connection._unstoredQoS2.add = () => new Set()
     // Remove the will for now: it must not be published if the connection is refused

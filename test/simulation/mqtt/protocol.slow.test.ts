@@ -37,6 +37,20 @@ scenario('a returning client gets no message before CONNACK', async ({ sim, a, b
   expect(device.earlyPackets).toBe(0)
 })
 
+scenario('client.publish does not make aedes drop an earlier message', async ({ sim, b }) => {
+  for (const isClean of [true, false]) {
+    const connected = once(b, 'client')
+    const device = await subscriber(b, `t/${isClean}`, isClean)
+    const [connection] = await connected
+    const packet = { cmd: 'publish', topic: `t/${isClean}`, retain: false, dup: false } as const
+    b.publish({ ...packet, payload: 'to all', qos: 1 }, () => {})
+    connection.publish({ ...packet, payload: 'stored', qos: 1 }, () => {})
+    connection.publish({ ...packet, payload: 'at once', qos: 0 }, () => {})
+    await sim.sleep(1_000)
+    expect(device.payloads.toSorted()).toEqual(['at once', 'stored', 'to all'])
+  }
+})
+
 /** Returns a client whose watches deliver no change until `resumed` resolves. */
 function withDelayedWatches(kv: KeyMesh, resumed: Promise<void>): KeyMesh {
   const namespace: KeyMesh['namespace'] = (prefix, options) => {
