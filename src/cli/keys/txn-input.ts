@@ -1,21 +1,23 @@
 import { parseDuration } from '../../base/platform/units.ts'
-import { utf8 } from '../../base/protocol/bytes.ts'
+import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { boundsProblem, type Increment } from '../../base/protocol/key-operation.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
-import type { Check } from '../../base/protocol/transaction.ts'
+import type { ReadRecord } from '../../base/protocol/read.ts'
 import type {
+  Condition,
   TransactionRequest,
   TransactionStep
 } from '../../client/operations/transactions/transaction-steps.ts'
 import { checkSize } from '../../interfaces/http/json-bytes.ts'
 import { decodeBase64url } from '../../interfaces/http/url-keys.ts'
+import { isSameJsonOrText } from '../../interfaces/http/value-conditions.ts'
 import { InvalidOptions } from '../../node/options.ts'
 
 // Parses the text format of `keymesh txn`, in which a line is a condition, an operation or `else`.
 
 /** Throws InvalidOptions or BadRequest, with the line number in the message. */
 export function parseLines(text: string, isBase64url: boolean): TransactionRequest {
-  const checks: Check[] = []
+  const checks: Condition[] = []
   const branches: [steps: TransactionStep[], otherwise: TransactionStep[]] = [[], []]
   const [steps, otherwise] = branches
   let branch = steps
@@ -58,7 +60,7 @@ class LineParser {
     return this.#words[this.#next++]
   }
 
-  check(): Check {
+  check(): Condition {
     const key = this.#key()
     const what = this.#words[this.#next++]
     const check = this.#parseCheck(key, what)
@@ -82,7 +84,7 @@ class LineParser {
     throw new InvalidOptions(`${this.#location}: ${what}`)
   }
 
-  #parseCheck(key: Uint8Array, what: string | undefined): Check {
+  #parseCheck(key: Uint8Array, what: string | undefined): Condition {
     switch (what) {
       case 'revision':
         return { type: 'revision', key, revision: this.#revision() }
@@ -91,7 +93,7 @@ class LineParser {
       case 'absent':
         return { type: 'exists', key, exists: false }
       case '=':
-        return { type: 'value', key, value: this.#value() }
+        return { type: 'value', key, value: this.#value(), isSameValue: isSameWord }
       case 'lock':
         return { type: 'lock', key, isInternal: false, token: this.#token() }
       default:
@@ -191,6 +193,12 @@ class LineParser {
       ? integer
       : this.fail(`${what} must be a safe integer, not ${word}`)
   }
+}
+
+/** A word has lost its quotes, so `"5"`, as `keymesh get` prints it, must still match a string. */
+function isSameWord(record: ReadRecord, word: Uint8Array): boolean {
+  const quoted = utf8(JSON.stringify(utf8Text(word)))
+  return isSameJsonOrText(record, word) || isSameJsonOrText(record, quoted)
 }
 
 /** Matches white space, a comment, a quoted word or a bare word. */

@@ -184,7 +184,10 @@ export type Op<V> =
       max?: number | undefined
     }
 
-/** A condition of a `txn`. Revision 0 means that the key does not exist. */
+/**
+ * A condition of a `txn`. Revision 0 means that the key does not exist. A `value` is compared by
+ * content with what `get` would return, whichever program wrote it.
+ */
 export type Check<V> =
   | { key: Key; revision: number }
   | { key: Key; exists: boolean }

@@ -1,13 +1,15 @@
-import { utf8Text } from '../../base/protocol/bytes.ts'
-import { UndecodableError } from '../../base/protocol/errors.ts'
+import { equalBytes, utf8Text } from '../../base/protocol/bytes.ts'
+import { KeyMeshError, UndecodableError } from '../../base/protocol/errors.ts'
 import { losslessText } from '../../base/protocol/lossless-text.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
 import type { Bounds, Codec, Entry, Key, KeyEntry } from '../api/key-api.ts'
 import { mayKeepBytes } from '../codecs/codecs.ts'
+import { isSameData } from '../codecs/same-data.ts'
 import {
   checkCodec,
   checkKey,
   checkNames,
+  checkValue,
   type KeyRange,
   keyPart,
   resolveRange
@@ -52,6 +54,24 @@ export class Namespace<V> {
     const keyBytes = new Uint8Array(keyPart(key))
     const text = typeof key === 'string' ? key : losslessText(keyBytes)
     return new EntryDecoder(this.codec, text, keyBytes)
+  }
+
+  /**
+   * Whether `record` reads as the value that the codec has encoded as `expected`. Another program,
+   * an increment or another version of a library may have stored other bytes for that value.
+   */
+  readonly isSameValue = (record: ReadRecord, expected: Uint8Array): boolean => {
+    const decoder = this.decoderFor('')
+    try {
+      const value = decoder.entry(record)?.value as V
+      // The first test covers instances of any class, and the second a codec that encrypts.
+      if (equalBytes(checkValue(this.codec, value), expected)) return true
+      return isSameData(value, decoder.entry({ value: expected, revision: 0 })?.value)
+    } catch (error) {
+      // The expected value is not one that the codec rejects.
+      if (error instanceof KeyMeshError) return false
+      throw error
+    }
   }
 }
 

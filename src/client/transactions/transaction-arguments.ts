@@ -1,5 +1,4 @@
-import { invalid, UndecodableError } from '../../base/protocol/errors.ts'
-import type { ReadRecord } from '../../base/protocol/read.ts'
+import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyResult } from '../../base/protocol/result.ts'
 import type { Check, Counted, TxnOp } from '../api/api.ts'
 import type { Key } from '../api/key-api.ts'
@@ -115,28 +114,9 @@ export function parseCheck<V>(namespace: Namespace<V>, check: unknown): Conditio
       if (typeof input.exists !== 'boolean') throw invalid('exists must be true or false')
       return { type: 'exists', key, exists: input.exists }
     default: {
-      const check = {
-        type: 'value',
-        key,
-        value: checkValue(namespace.codec, input.value as V)
-      } as const
-      if (typeof input.value !== 'number' || namespace.codec.decodeCounter === undefined)
-        return check
-      return { ...check, accepts: (record) => decodesTo(namespace, record, input.value) }
+      const value = checkValue(namespace.codec, input.value as V)
+      return { type: 'value', key, value, isSameValue: namespace.isSameValue }
     }
-  }
-}
-
-/**
- * Whether `record` decodes to `value`. Comparing bytes is not enough, because the same number can
- * be encoded differently, for example as a counter.
- */
-function decodesTo<V>(namespace: Namespace<V>, record: ReadRecord, value: unknown): boolean {
-  try {
-    return namespace.decoderFor('').entry(record)?.value === value
-  } catch (error) {
-    if (error instanceof UndecodableError) return false
-    throw error
   }
 }
 

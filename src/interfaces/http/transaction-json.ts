@@ -1,7 +1,8 @@
 import { boundsProblem, type Increment, type PutExpiry } from '../../base/protocol/key-operation.ts'
 import type { Result } from '../../base/protocol/result.ts'
-import { type Check, formatTransactionId } from '../../base/protocol/transaction.ts'
+import { formatTransactionId } from '../../base/protocol/transaction.ts'
 import type {
+  Condition,
   GetResult,
   StepResult,
   TransactionOutcome,
@@ -13,6 +14,7 @@ import { BadRequest } from './bad-request.ts'
 import { jsonReader } from './json-body.ts'
 import { bytesOf, checkSize, type JsonBytes, jsonBytes } from './json-bytes.ts'
 import { type Encoding, readBase64url } from './url-keys.ts'
+import { isSameJsonOrText } from './value-conditions.ts'
 
 // The JSON form of transactions, shared by the HTTP API and the command line.
 
@@ -47,7 +49,7 @@ export function checkTransaction({ if: checks, steps }: TransactionRequest): voi
   throw new BadRequest('the transaction is empty; add an operation or a condition')
 }
 
-function checkOf(json: JsonCondition, location: string, encoding: Encoding): Check {
+function checkOf(json: JsonCondition, location: string, encoding: Encoding): Condition {
   if (json.token !== undefined) {
     const key = asKey(json.lock, `${location}.lock`, encoding)
     return { type: 'lock', key, isInternal: false, token: json.token }
@@ -55,7 +57,8 @@ function checkOf(json: JsonCondition, location: string, encoding: Encoding): Che
   const key = asKey(json.key, `${location}.key`, encoding)
   if (json.revision !== undefined) return { type: 'revision', key, revision: json.revision }
   if (json.exists !== undefined) return { type: 'exists', key, exists: json.exists }
-  return { type: 'value', key, value: asValue(json.value, `${location}.value`) }
+  const value = asValue(json.value, `${location}.value`)
+  return { type: 'value', key, value, isSameValue: isSameJsonOrText }
 }
 
 function stepOf(json: JsonStep, location: string, encoding: Encoding): TransactionStep {

@@ -61,7 +61,7 @@ function failedCondition(
 }
 
 function isSameCondition(a: Condition, b: Condition): boolean {
-  if (!equalBytes(a.key, b.key) || a.accepts || b.accepts) return false
+  if (!equalBytes(a.key, b.key) || a.isSameValue !== b.isSameValue) return false
   if (a.type === 'revision' && b.type === 'revision') return a.revision === b.revision
   if (a.type === 'exists' && b.type === 'exists') return a.exists === b.exists
   if (a.type === 'lock' && b.type === 'lock') return a.token === b.token

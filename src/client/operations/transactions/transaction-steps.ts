@@ -21,10 +21,10 @@ export type TransactionStep = DataOperation | { readonly type: 'get'; readonly k
 
 export type Condition = Check & {
   /**
-   * Called when the stored bytes do not match a `value` condition. Returns true if they still
-   * decode to the expected value.
+   * Decides a `value` condition if the stored bytes are not the expected ones. Nodes compare only
+   * bytes, so a commit then checks that the record is unchanged.
    */
-  readonly accepts?: (record: ReadRecord) => boolean
+  readonly isSameValue?: (record: ReadRecord, expected: Uint8Array) => boolean
 }
 
 export type KeyCondition = Condition & KeyCheck
@@ -183,7 +183,8 @@ function recordAfter(
 
 export function holds(check: KeyCondition, record: ReadRecord | undefined): boolean {
   if (isSatisfied(check, record)) return true
-  return check.type === 'value' && record !== undefined && check.accepts?.(record) === true
+  if (check.type !== 'value' || record === undefined) return false
+  return check.isSameValue?.(record, check.value) === true
 }
 
 export function revisionChecks(keys: readonly Uint8Array[], reads: ReadSet): readonly KeyCheck[] {

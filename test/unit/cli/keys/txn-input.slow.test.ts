@@ -7,6 +7,7 @@ import type { TransactionRequest } from '../../../../src/client/operations/trans
 
 const read = (text: string, isBase64url = false): TransactionRequest =>
   parseLines(text, isBase64url)
+const isSameValue = expect.any(Function)
 
 describe('the text format', () => {
   test('parses conditions, operations and the else branch', () => {
@@ -38,7 +39,7 @@ get k`)
         { type: 'revision', key: utf8('a'), revision: 5 },
         { type: 'exists', key: utf8('b'), exists: true },
         { type: 'exists', key: utf8('b'), exists: false },
-        { type: 'value', key: utf8('c'), value: utf8('two words') }
+        { type: 'value', key: utf8('c'), value: utf8('two words'), isSameValue }
       ],
       steps: [
         { type: 'put', key: utf8('k'), value: utf8('it # is "so"'), ttlMs: 1_500 },
@@ -68,7 +69,7 @@ get k`)
 
   test('keywords can be used as keys and values', () => {
     expect(read('put put ttl ttl 5s\nget else\nif if = =')).toEqual({
-      if: [{ type: 'value', key: utf8('if'), value: utf8('=') }],
+      if: [{ type: 'value', key: utf8('if'), value: utf8('='), isSameValue }],
       steps: [
         { type: 'put', key: utf8('put'), value: utf8('ttl'), ttlMs: 5_000 },
         { type: 'get', key: utf8('else') }

@@ -6,6 +6,7 @@ import type { TransactionRequest } from '../../../../src/client/operations/trans
 import { BadRequest } from '../../../../src/interfaces/http/bad-request.ts'
 import { jsonBytes } from '../../../../src/interfaces/http/json-bytes.ts'
 import { readTransaction } from '../../../../src/interfaces/http/transaction-json.ts'
+import { isSameJsonOrText as isSameValue } from '../../../../src/interfaces/http/value-conditions.ts'
 
 const read = (json: unknown, encoding?: 'base64url'): TransactionRequest =>
   readTransaction(utf8(typeof json === 'string' ? json : JSON.stringify(json)), encoding)
@@ -44,7 +45,7 @@ describe('valid transactions', () => {
       if: [
         { type: 'revision', key: utf8('a'), revision: 5 },
         { type: 'exists', key: utf8('b'), exists: false },
-        { type: 'value', key: utf8('c'), value: Buffer.from([0xff, 0]) },
+        { type: 'value', key: utf8('c'), value: Buffer.from([0xff, 0]), isSameValue },
         { type: 'revision', key: utf8('a'), revision: 0 }
       ],
       steps: [
@@ -77,7 +78,7 @@ describe('valid transactions', () => {
     }
     const key = Uint8Array.of(0xff)
     expect(read(json, 'base64url')).toEqual({
-      if: [{ type: 'value', key, value: utf8('_w') }],
+      if: [{ type: 'value', key, value: utf8('_w'), isSameValue }],
       steps: [
         { type: 'put', key, value: utf8('_w') },
         { type: 'get', key: Buffer.from(key) }
