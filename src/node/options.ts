@@ -89,7 +89,7 @@ export interface NodeOptions {
   readonly http?: string | number | undefined
   /**
    * The bearer token that HTTP callers must send, or two while it is being changed. Required unless
-   * `http` is a loopback address.
+   * `http` is a loopback address. Without it, a node with a `clusterKey` admits only users' tokens.
    */
   readonly httpToken?: string | readonly string[] | undefined
   /** Whether the HTTP address serves the console at `/ui/`. Default true. */
@@ -134,7 +134,10 @@ export interface NodeOptions {
    * `'NEW,OLD'`.
    */
   readonly clusterKey?: string | Uint8Array | undefined
-  /** Allows non-loopback addresses without a key or token. Anyone can then read and write. */
+  /**
+   * Allows non-loopback addresses without a key or token, and callers without a token despite a
+   * `clusterKey`. Anyone who reaches the node can then read and write.
+   */
   readonly insecure?: boolean | undefined
   /**
    * TCP addresses for clients with a token. They are opened once the cluster has a user. Default:
@@ -181,6 +184,7 @@ export interface CheckedOptions extends ClusterKeys {
   readonly seeds: readonly string[]
   readonly formation: FormationOptions
   readonly http: HttpAddress | undefined
+  /** Undefined if callers need no token. If it is empty, they need the token of a user. */
   readonly httpToken: string | readonly string[] | undefined
   readonly ui: boolean
   readonly allowOrigins: readonly string[]
@@ -211,7 +215,8 @@ export function checkOptions(options: NodeOptions): CheckedOptions {
   if (typeof options.data !== 'string' || options.data === '')
     refuse('data: must be the path of a directory')
   const keys = checkClusterKeys(options.clusterKey)
-  const httpToken = checkToken(options.httpToken)
+  const requiresToken = keys.clusterKey !== undefined && !options.insecure
+  const httpToken = checkToken(options.httpToken) ?? (requiresToken ? [] : undefined)
   const listen = checkAddresses('listen', options.listen ?? NODE_DEFAULTS.listen, 0)
   const http = checkTokenAddress('http', options.http ?? NODE_DEFAULTS.http, options)
   if (listen.length === 0) refuse('listen: give at least one address')

@@ -133,7 +133,10 @@ export const START_SECTIONS: Readonly<Record<string, readonly Setting[]>> = {
     ),
     ALLOW_ORIGIN,
     flag('noUi', 'do not serve the console at /ui/'),
-    flag('insecure', 'allow listening beyond loopback without a cluster key or HTTP token')
+    flag(
+      'insecure',
+      'admit callers without a cluster key or token beyond loopback, and without a token despite a cluster key'
+    )
   ],
   'Settings for Redis and S3:': [
     LISTENER_SETTINGS.redis,

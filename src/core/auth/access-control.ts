@@ -84,6 +84,11 @@ const TOKEN_ADVICE: Readonly<Partial<Record<Origin['via'], string>>> = {
   http: '; send "Authorization: Bearer TOKEN"'
 }
 
+/** What to do about a node that requires a token only because it has a cluster key. */
+export const NO_HTTP_TOKEN =
+  "this node has a cluster key but no HTTP token, so it admits only users' tokens. Send one, " +
+  'start the node with --http-token-file (the option httpToken), or admit everyone with --insecure'
+
 export const isAnonymous = ({ user }: Caller): boolean => user === ANONYMOUS
 
 export const tokenRequired = (via: Origin['via']): Failure =>
@@ -156,6 +161,11 @@ export class AccessControl {
 
   get isEnabled(): boolean {
     return this.policy.isEnabled
+  }
+
+  /** Whether the node requires a token only because it has a cluster key. */
+  get lacksHttpToken(): boolean {
+    return this.#deps.adminToken?.length === 0 && !this.isEnabled
   }
 
   get audit(): AuditLog | undefined {

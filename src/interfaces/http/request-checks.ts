@@ -1,6 +1,7 @@
 import { hash, timingSafeEqual } from 'node:crypto'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { NO_HTTP_TOKEN } from '../../core/auth/access-control.ts'
 import { quoteValue } from './bad-request.ts'
 import { authorityOf } from './url-router.ts'
 
@@ -49,6 +50,7 @@ export function createAccessCheck(
 ): AccessCheck {
   if (token === undefined) return createOriginCheck(listenHost, trusted)
   const expected = [token].flat().map((one) => digest(one))
+  if (expected.length === 0) return () => failure('unauthenticated', NO_HTTP_TOKEN)
   return ({ authorization }) => {
     const bearerToken = /^Bearer +([^ ]+) *$/i.exec(authorization ?? '')?.[1]
     if (bearerToken === undefined)

@@ -39,7 +39,7 @@ const nodes: RunningNode[] = []
 let open: RunningNode
 
 beforeAll(async () => {
-  open = await start({ allowOrigins: `${SITE}/`, clusterKey: CLUSTER_KEY })
+  open = await start({ allowOrigins: `${SITE}/`, clusterKey: CLUSTER_KEY, insecure: true })
 })
 
 afterAll(async () => {

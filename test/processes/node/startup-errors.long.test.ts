@@ -188,7 +188,7 @@ test('two connected nodes that both have --bootstrap exit', async () => {
 
 test('a node cannot join without the cluster key', async () => {
   await using sandbox = new NodeSandbox()
-  const first = sandbox.start('first', ['--bootstrap', '--partitions', '4'], {
+  const first = sandbox.start('first', ['--bootstrap', '--partitions', '4', '--insecure'], {
     KEYMESH_CLUSTER_KEY: KEY
   })
   const url = await first.ready(READY_MS_MAX)
@@ -197,7 +197,7 @@ test('a node cannot join without the cluster key', async () => {
     sandbox.start('other', seed, { KEYMESH_CLUSTER_KEY: OTHER_KEY }),
     sandbox.start('none', seed)
   ]
-  const authorized = sandbox.start('friend', seed, { KEYMESH_CLUSTER_KEY: KEY })
+  const authorized = sandbox.start('friend', [...seed, '--insecure'], { KEYMESH_CLUSTER_KEY: KEY })
   expect((await put(await authorized.ready(READY_MS_MAX), 'key', 'value')).status).toBe(200)
   for (const node of unauthorized) expect(node.exitStatus).toBeUndefined()
   const cluster = await fetch(`${url}/v1/cluster`)

@@ -90,7 +90,7 @@ export const OPEN_CLUSTER: Warning = {
   type: 'open-cluster',
   reason:
     'authentication is disabled, so a visitor who omits the token can read and write all keys ' +
-    'on any node without an HTTP token',
+    'on any node that requires no token',
   remedy: 'give each program a token, then run "keymesh auth enable"'
 }
 

@@ -1,6 +1,7 @@
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { decodeError, isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { NO_HTTP_TOKEN } from '../../../core/auth/access-control.ts'
 import { type Action, isRefusalOf, type Need, needIn } from '../../../core/auth/permissions.ts'
 import { fail } from '../engine/arguments.ts'
 import { commandKeys } from '../engine/command.ts'
@@ -22,6 +23,7 @@ const ERROR_CODES: Readonly<Record<string, string>> = {
   forbidden: 'NOPERM'
 }
 const NO_TOKEN = failure('unauthenticated', 'Authentication required.')
+const NO_USER_TOKEN = failure('unauthenticated', `Authentication required; ${NO_HTTP_TOKEN}`)
 
 export function refusalText(
   { code, message }: Failure,
@@ -41,7 +43,7 @@ export function authorizeRequest(client: Client, request: Request): void {
   if (!(needsLogin || server.access.isActive) || request.command.flags.includes('no_auth')) return
   if (needsLogin) {
     caller.recordRefusal(actionOf(request), NO_TOKEN, client.requestId())
-    fail(refusalText(NO_TOKEN))
+    fail(refusalText(server.access.lacksHttpToken ? NO_USER_TOKEN : NO_TOKEN))
   }
   if (!client.isLoggedIn) server.access.onTokenlessUse(caller.origin)
   authorize(client, actionOf(request))
