@@ -1,8 +1,8 @@
 import { connect, type Socket } from 'node:net'
 import { noise } from '@chainsafe/libp2p-noise'
-import { yamux } from '@chainsafe/libp2p-yamux'
 import type { Connection, Stream } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
+import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import * as fc from 'fast-check'
 import { createLibp2p, type Libp2p, type Libp2pOptions } from 'libp2p'
@@ -12,8 +12,7 @@ import { FRAME_BYTES_MAX } from '../../src/base/protocol/limits.ts'
 import {
   containedMuxer,
   containedNoise,
-  containSocket,
-  MUXER_FRAME_BYTES_MAX
+  containSocket
 } from '../../src/base/transport/mesh/libp2p-exceptions.ts'
 import { prologueOf } from '../../src/base/transport/mesh/libp2p-host.ts'
 import { observedTcp } from '../../src/base/transport/mesh/libp2p-tcp.ts'
@@ -348,16 +347,8 @@ test('an oversized yamux frame closes the link instead of being buffered', async
   header.writeUInt32BE(1, 4)
   header.writeUInt32BE(0xffff_ffff, 8)
   muxer.maConn.send(header)
-  const chunk = new Uint8Array(64 * 1024)
-  let sent = 0
-  while (node.links.size === 2 && sent < 4 * MUXER_FRAME_BYTES_MAX) {
-    muxer.maConn.send(chunk)
-    sent += chunk.length
-    await new Promise((resolve) => setImmediate(resolve))
-  }
   await until(() => node.links.size === 1, 'the link to close')
-  expect(node.downs.at(-1)?.reason).toMatch(/yamux frame exceeds the maximum/)
-  expect(sent).toBeLessThan(4 * MUXER_FRAME_BYTES_MAX)
+  expect(node.downs.at(-1)?.reason).toMatch(/exceeds max stream window/)
 })
 
 test('an invalid renewal is refused; a valid one waits for the old stream', async () => {

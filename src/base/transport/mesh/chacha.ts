@@ -1,6 +1,6 @@
 import { createCipheriv, createDecipheriv, getCiphers } from 'node:crypto'
 import { free } from '../../platform/large-buffers.ts'
-import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
+import { type NoiseFactory, TAG_BYTES } from './libp2p-internals.ts'
 
 /*
  * The Noise library encrypts records below 1,200 bytes in WebAssembly, and larger ones with
@@ -11,7 +11,6 @@ import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
 const BYTES_MIN = 384
 const BYTES_END = 1_200
 const ALGORITHM = 'chacha20-poly1305'
-const TAG_BYTES = 16
 
 /** A Uint8Array or a Uint8ArrayList. */
 interface Bytes {
@@ -20,6 +19,7 @@ interface Bytes {
 }
 
 type Arguments = [input: Bytes, nonce: Uint8Array, data: Uint8Array, key: Uint8Array]
+type Cipher = (...args: Arguments) => Bytes
 
 /** Bun lacks the cipher. */
 export const hasNativeChaCha = (): boolean => getCiphers().includes(ALGORITHM)
@@ -34,10 +34,10 @@ export function withOpenSsl(factory: NoiseFactory): NoiseFactory {
 
 /** Makes a Noise encrypter use OpenSSL for records of medium size too. */
 export function preferOpenSsl(encrypter: object): void {
-  const { crypto } = encrypter as { crypto?: Record<string, unknown> }
-  for (const [name, replacement] of Object.entries({ encrypt, decrypt })) {
-    const original = boundMethod(crypto, name) as ((...args: Arguments) => Bytes) | undefined
-    if (crypto === undefined || original === undefined) return
+  const ciphers = { encrypt, decrypt }
+  const { crypto } = encrypter as { crypto: Record<keyof typeof ciphers, Cipher> }
+  for (const name of ['encrypt', 'decrypt'] as const) {
+    const [original, replacement] = [crypto[name].bind(crypto), ciphers[name]]
     crypto[name] = (...args: Arguments): Bytes => {
       const [input] = args
       const { byteLength } = input

@@ -2,7 +2,7 @@ import type { MultiaddrConnection } from '@libp2p/interface'
 import { isError } from '../../platform/errors.ts'
 import { utf8 } from '../../protocol/bytes.ts'
 import type { DialFailure } from '../transport.ts'
-import { boundMethod, type NoiseFactory } from './libp2p-patches.ts'
+import { asTcpLayer, type NoiseFactory } from './libp2p-internals.ts'
 
 /** Matches the error message of a connection that broke during the handshake. */
 const BROKEN = /ECONNRESET|EPIPE|closed|reset|ended|EOF/i
@@ -90,15 +90,13 @@ const MULTISTREAM_HEADER = utf8('\x13/multistream/1.0.0\n')
  * web server would time out and look like a slow node.
  */
 export function checkMultistreamHeader(connection: MultiaddrConnection): void {
-  const onData = boundMethod(connection, 'onData')
-  if (onData === undefined) return
-  const internals = connection as unknown as Record<string, unknown>
-  internals.onData = (data: Uint8Array) => {
+  const tcp = asTcpLayer(connection)
+  tcp.onData = (data) => {
     // Only the first chunk is checked, so restore the prototype's method.
-    delete internals.onData
-    if (MULTISTREAM_HEADER.subarray(0, data.length).every((byte, i) => byte === data[i])) {
-      onData(data as never)
-    } else connection.abort(new Error(HANDSHAKE_ERRORS[failureOfGreeting(data)]))
+    Reflect.deleteProperty(tcp, 'onData')
+    if (MULTISTREAM_HEADER.subarray(0, data.length).every((byte, i) => byte === data[i]))
+      tcp.onData(data)
+    else connection.abort(new Error(HANDSHAKE_ERRORS[failureOfGreeting(data)]))
   }
 }
 

@@ -1,12 +1,9 @@
-import type { StreamMuxerFactory } from '@libp2p/interface'
+import type { MultiaddrConnection, StreamMuxerFactory } from '@libp2p/interface'
+import { assert } from '../../platform/assert.ts'
 import { isError } from '../../platform/errors.ts'
-import {
-  boundMethod,
-  type Method,
-  type NoiseFactory,
-  warnOfSkippedPatch,
-  withHandshakeHook
-} from './libp2p-patches.ts'
+import { asTcpLayer, type Muxer, type NoiseFactory, withHandshakeHook } from './libp2p-internals.ts'
+
+type Method = (...args: unknown[]) => unknown
 
 /** Aborts a connection at its socket. Idempotent, and never throws. */
 type AbortConnection = (error: Error) => void
@@ -19,33 +16,30 @@ type AbortConnection = (error: Error) => void
  * Only listeners added later are covered, so each layer must be wrapped before the next one is
  * built on it. Exceptions from KeyMesh code still crash the process; see `runOrCrash`.
  */
-export function containSocket(connection: object): void {
-  const abort = boundMethod(connection, 'abort')
-  const abortConnection = (error: Error): void => {
-    try {
-      abort?.(error as never)
-    } catch {
-      // The socket is already closing.
-    }
-  }
+export function containSocket(connection: MultiaddrConnection): void {
+  const abortConnection = connection.abort.bind(connection)
   aborters.set(connection, abortConnection)
-  containEmitter((connection as Readonly<Record<string, unknown>>).socket, abortConnection)
-  containStream(connection, abortConnection)
+  containCalls(asTcpLayer(connection).socket, ['emit'], abortConnection)
+  containListeners(connection, abortConnection)
 }
 
 const aborters = new WeakMap<object, AbortConnection>()
 
+function aborterOf(layer: object): AbortConnection {
+  const abortConnection = aborters.get(layer)
+  assert(abortConnection !== undefined, 'the layer below is contained')
+  return abortConnection
+}
+
 /** Ignores exceptions while a socket is being accepted, since they affect only that socket. */
 export function containListener(listener: object): void {
-  containEmitter((listener as Readonly<Record<string, unknown>>).server, () => undefined)
+  containCalls((listener as { readonly server: object }).server, ['emit'], () => undefined)
 }
 
 export function containedNoise(factory: NoiseFactory): NoiseFactory {
-  return withHandshakeHook(factory, (underlying, connection) => {
-    const abortConnection = aborters.get(underlying)
-    if (abortConnection === undefined) return warnOfSkippedPatch('upgrader')
-    aborters.set(connection, abortConnection)
-    containStream(connection, abortConnection)
+  return withHandshakeHook(factory, (tcp, encrypted) => {
+    aborters.set(encrypted, aborterOf(tcp))
+    containListeners(encrypted, aborterOf(tcp))
   })
 }
 
@@ -56,96 +50,50 @@ export function containedMuxer<F extends StreamMuxerFactory>(factory: () => F): 
     const create = muxers.createStreamMuxer.bind(muxers)
     muxers.createStreamMuxer = (underlying) => {
       const muxer = create(underlying)
-      const abortConnection = aborters.get(underlying)
-      if (abortConnection === undefined) warnOfSkippedPatch('upgrader')
-      else containMuxer(muxer, abortConnection)
+      containMuxer(muxer as unknown as Muxer, aborterOf(underlying))
       return muxer
     }
     return muxers
   }
 }
 
-/** The largest yamux window (see `createMuxer` in libp2p-host.ts) plus a frame header. */
-export const MUXER_FRAME_BYTES_MAX = 4 * 1024 * 1024 + 12
-
-/**
- * Limits the size of yamux frames. yamux buffers a whole frame, up to 4 GiB, before it checks the
- * size. It treats the exception thrown here as an invalid frame.
- */
-function limitFrameSize(muxer: object): void {
-  const internals = muxer as Record<string, unknown>
-  const onData = boundMethod(muxer, 'onData')
-  const decoder = internals.decoder as
-    | { readonly buffer?: { readonly byteLength: number } }
-    | undefined
-  if (onData === undefined) return
-  if (decoder?.buffer === undefined) return warnOfSkippedPatch('decoder.buffer')
-  const { buffer } = decoder
-  internals.onData = (...args: never[]): void => {
-    onData(...args)
-    if (buffer.byteLength > MUXER_FRAME_BYTES_MAX)
-      throw new Error(`a yamux frame exceeds the maximum of ${MUXER_FRAME_BYTES_MAX} bytes`)
-  }
-}
-
-function containMuxer(muxer: object, abortConnection: AbortConnection): void {
-  limitFrameSize(muxer)
+function containMuxer(muxer: Muxer, abortConnection: AbortConnection): void {
   containListeners(muxer, abortConnection)
   // yamux writes its own window updates, pings and go-away frames through `send`.
   containCalls(muxer, ['send', 'abort', 'onTransportClosed'], abortConnection)
-  const newStream = boundMethod(muxer, '_newStream')
-  if (newStream === undefined) return
-  const internals = muxer as Record<string, unknown>
-  internals._newStream = (...args: never[]): unknown => {
-    const stream = newStream(...args) as object
-    containStream(stream, abortConnection)
+  const newStream = muxer._newStream.bind(muxer)
+  muxer._newStream = (...args) => {
+    const stream = newStream(...args)
+    containListeners(stream, abortConnection)
     containCalls(stream, ['sendWindowUpdate'], abortConnection)
     return stream
   }
 }
 
-function containStream(stream: object, abortConnection: AbortConnection): void {
-  containListeners(stream, abortConnection)
-  containCalls(stream, ['abort', 'dispatchReadBuffer'], abortConnection)
-}
-
 /** Wraps the named methods so that they abort the connection instead of throwing. */
-function containCalls(
+function containCalls<Name extends string>(
   object: object,
-  names: readonly string[],
+  names: readonly Name[],
   abortConnection: AbortConnection
 ): void {
-  const internals = object as Record<string, unknown>
-  for (const name of names) {
-    const call = boundMethod(object, name)
-    if (call !== undefined) internals[name] = contained(call, abortConnection)
-  }
-}
-
-/** Aborts the connection if any listener of the EventEmitter throws. */
-function containEmitter(emitter: unknown, abortConnection: AbortConnection): void {
-  const emit = boundMethod(emitter, 'emit')
-  if (emit !== undefined)
-    (emitter as Record<string, unknown>).emit = contained(emit, abortConnection)
+  const methods = object as Record<Name, Method>
+  for (const name of names) methods[name] = contained(methods[name].bind(object), abortConnection)
 }
 
 /** Aborts the connection if a listener that is later added to the EventTarget throws. */
 function containListeners(target: object, abortConnection: AbortConnection): void {
-  const add = boundMethod(target, 'addEventListener')
-  const remove = boundMethod(target, 'removeEventListener')
-  if (add === undefined || remove === undefined) return
+  const methods = target as Record<'addEventListener' | 'removeEventListener', Method>
   const wrappers = new WeakMap<object, Method>()
-  const internals = target as Record<string, unknown>
-  internals.addEventListener = (...[type, listener, ...rest]: unknown[]) => {
-    if (typeof listener !== 'function') return add(...([type, listener, ...rest] as never[]))
+  const add = methods.addEventListener.bind(target)
+  const remove = methods.removeEventListener.bind(target)
+  methods.addEventListener = (type, listener, options) => {
+    if (typeof listener !== 'function') return add(type, listener, options)
     const wrapper = wrappers.get(listener) ?? contained(listener as Method, abortConnection)
     wrappers.set(listener, wrapper)
-    return add(...([type, wrapper, ...rest] as never[]))
+    return add(type, wrapper, options)
   }
-  internals.removeEventListener = (...[type, listener, ...rest]: unknown[]) => {
-    const wrapper = typeof listener === 'function' ? wrappers.get(listener) : undefined
-    return remove(...([type, wrapper ?? listener, ...rest] as never[]))
-  }
+  methods.removeEventListener = (type, listener, options) =>
+    remove(type, wrappers.get(listener as object) ?? listener, options)
 }
 
 function contained(run: Method, abortConnection: AbortConnection): Method {

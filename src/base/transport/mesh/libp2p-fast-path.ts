@@ -3,57 +3,21 @@ import { allocateUninitialized, canFree, free } from '../../platform/large-buffe
 import { putU32, u32At } from '../../protocol/bytes.ts'
 import { transientSlab } from '../../protocol/slab.ts'
 import {
+  asYamuxStream,
   DATA_BYTES_MAX,
   ESTABLISHED,
   HEADER_BYTES,
-  patchCounts,
+  type Layer,
+  type Muxer,
+  muxerOf,
+  type NoiseLayer,
   TAG_BYTES,
-  warnOfSkippedPatch
-} from './libp2p-patches.ts'
+  type TcpLayer,
+  type YamuxStream
+} from './libp2p-internals.ts'
 
 // This relies on internals of libp2p, so keep it only while it saves CPU time. To measure that,
 // remove the call of `useFastPath` and run `npm run bench -- compare HEAD`.
-
-/** The state that libp2p keeps for a TCP connection, a Noise connection and a yamux stream. */
-interface Layer {
-  readonly readStatus: string
-  readonly writeStatus: string
-  readonly readBuffer: { readonly byteLength: number }
-  readonly writeBuffer: { readonly byteLength: number }
-  readonly writableNeedsDrain: boolean
-  onData(data: Uint8Array): void
-}
-
-interface Socket {
-  readonly writableLength: number
-  readonly writableHighWaterMark: number
-  write(bytes: Uint8Array): boolean
-}
-
-interface Decoding {
-  readonly decoder: { readonly buffer: { readonly byteLength: number } }
-}
-
-interface NoiseLayer extends Layer, Decoding {
-  readonly stream: Layer & { readonly socket: Socket }
-  readonly handshake: {
-    encrypt(plaintext: Uint8Array): Uint8Array
-    decrypt(ciphertext: Uint8Array, destination?: Uint8Array): Uint8Array
-  }
-  readonly metrics: Readonly<Record<'encryptedPackets' | 'decryptedPackets', { increment(): void }>>
-}
-
-interface Muxer extends Decoding {
-  readonly maConn: NoiseLayer
-}
-
-interface YamuxStream extends Layer, Pick<Stream, 'addEventListener'> {
-  readonly streamId: number
-  readonly state: number
-  sendWindowCapacity: number
-  recvWindowCapacity: number
-  sendWindowUpdate(): void
-}
 
 interface Receiver {
   /** If `owned` is given, `data` is a view of it, and nothing else refers to it. */
@@ -62,18 +26,6 @@ interface Receiver {
 
 /** Sends the first `length` bytes of OUTGOING_DATA, or returns false if libp2p must send them. */
 export type DirectSend = (length: number) => boolean
-
-const LAYER_FIELDS = 'readStatus writeStatus readBuffer writeBuffer writableNeedsDrain onData'
-/**
- * The libp2p internals that must exist. Maps the path of each object to its required fields, as
- * declared in the interfaces above.
- */
-const INTERNALS = {
-  stream: `${LAYER_FIELDS} streamId state sendWindowCapacity recvWindowCapacity sendWindowUpdate`,
-  muxer: 'decoder.buffer',
-  'muxer.maConn': `${LAYER_FIELDS} decoder.buffer handshake.encrypt handshake.decrypt metrics`,
-  'muxer.maConn.stream': `${LAYER_FIELDS} socket.write`
-}
 
 /** The length prefix of a Noise record. */
 const LENGTH_BYTES = 2
@@ -91,24 +43,16 @@ const fastPaths = new WeakMap<Connection, FastPath>()
 
 /**
  * Moves the data of `stream` directly to and from the socket whenever possible. The `message`
- * listener that gets the other data must exist already. Only warns if the internals of libp2p have
- * changed.
+ * listener that gets the other data must exist already.
  */
 export function useFastPath(
   connection: Connection,
   stream: Stream,
   receiver: Receiver
-): DirectSend | undefined {
-  const internals = { stream, muxer: fieldAt(connection, 'muxer') }
-  for (const [path, fields] of Object.entries(INTERNALS)) {
-    const object = fieldAt(internals, path)
-    const missing = fields.split(' ').find((field) => fieldAt(object, field) === undefined)
-    if (missing !== undefined) return void warnOfSkippedPatch(`${path}.${missing}`)
-  }
-  const fastPath = fastPaths.get(connection) ?? new FastPath(internals.muxer as Muxer)
+): DirectSend {
+  const fastPath = fastPaths.get(connection) ?? new FastPath(muxerOf(connection))
   fastPaths.set(connection, fastPath)
-  patchCounts.fastPaths++
-  return fastPath.add(stream as unknown as YamuxStream, receiver)
+  return fastPath.add(asYamuxStream(stream), receiver)
 }
 
 /**
@@ -122,8 +66,7 @@ export function useFastPath(
 class FastPath {
   readonly #muxer: Muxer
   readonly #noise: NoiseLayer
-  readonly #tcp: NoiseLayer['stream']
-  readonly #write: Socket['write']
+  readonly #tcp: TcpLayer
   readonly #streams = new Map<number, readonly [YamuxStream, Receiver]>()
   /** The space for a record that began in an earlier chunk, and how much of it has arrived. */
   #partial: Uint8Array | undefined
@@ -133,10 +76,6 @@ class FastPath {
     this.#muxer = muxer
     this.#noise = muxer.maConn
     this.#tcp = muxer.maConn.stream
-    const { socket } = this.#tcp
-    // Bypass the corked `write` that `corkedTcp` installs, because each record is written in one
-    // piece.
-    this.#write = (Object.getPrototypeOf(socket) as Socket).write.bind(socket)
     const onData = this.#tcp.onData.bind(this.#tcp)
     this.#tcp.onData = (chunk) => {
       const consumed = this.#receive(chunk)
@@ -187,7 +126,7 @@ class FastPath {
     record.set(sealed, LENGTH_BYTES)
     this.#noise.metrics.encryptedPackets.increment()
     stream.sendWindowCapacity -= length
-    this.#write(record)
+    this.#tcp.socket.write(record)
     if (!isLarge) return
     free(sealed)
     // The socket keeps the record unless the kernel has taken all of it.
@@ -266,10 +205,4 @@ function isReadable({ readStatus, readBuffer }: Layer): boolean {
 
 function isWritable({ writeStatus, writeBuffer, writableNeedsDrain }: Layer): boolean {
   return writeStatus === 'writable' && !writableNeedsDrain && writeBuffer.byteLength === 0
-}
-
-function fieldAt(object: unknown, path: string): unknown {
-  let field = object
-  for (const name of path.split('.')) field = (field as Record<string, unknown> | undefined)?.[name]
-  return field
 }

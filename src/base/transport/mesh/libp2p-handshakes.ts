@@ -1,7 +1,7 @@
 import type { Connection, MultiaddrConnection } from '@libp2p/interface'
 import type { Cancel, Clock } from '../../platform/clock.ts'
 import { HANDSHAKE_GAP_MS } from '../transport.ts'
-import { observeInput, tcpConnectionOf } from './libp2p-patches.ts'
+import { observeInput, tcpConnectionOf } from './libp2p-internals.ts'
 
 interface Handshake {
   readonly openedAt: number
@@ -12,7 +12,7 @@ interface Handshake {
 /** Follows each TCP connection until it carries a link or closes. */
 export class Handshakes {
   readonly #clock: Clock
-  readonly #open = new Map<MultiaddrConnection | undefined, Handshake>()
+  readonly #open = new Map<MultiaddrConnection, Handshake>()
 
   constructor(clock: Clock) {
     this.#clock = clock

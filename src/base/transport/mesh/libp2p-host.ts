@@ -1,4 +1,3 @@
-import { yamux } from '@chainsafe/libp2p-yamux'
 import {
   generateKeyPair,
   privateKeyFromProtobuf,
@@ -7,6 +6,7 @@ import {
 } from '@libp2p/crypto/keys'
 import { type Connection, FaultTolerance, type Stream } from '@libp2p/interface'
 import { peerIdFromPrivateKey, peerIdFromString } from '@libp2p/peer-id'
+import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2p, type Libp2pOptions } from 'libp2p'
 import { realClock } from '../../platform/system.ts'
@@ -104,7 +104,7 @@ export async function openHost(options: HostOptions): Promise<Host> {
 
 /**
  * The initial window keeps its default, because both sides must agree on it. The maximum window
- * must stay below the read buffer limit, or pausing a stream would abort it.
+ * also limits a frame, and must stay below the read buffer limit, or a pause would abort the stream.
  */
 function createMuxer(): ReturnType<typeof yamux> {
   return yamux({

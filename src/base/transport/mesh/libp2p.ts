@@ -1,4 +1,5 @@
-import { pureJsCrypto } from '@chainsafe/libp2p-noise'
+import { noise, pureJsCrypto } from '@chainsafe/libp2p-noise'
+import { tcp } from '@libp2p/tcp'
 import { JSDOM_ADVICE, utf8 } from '../../protocol/bytes.ts'
 import type { ListenFailure } from '../errors.ts'
 import type { PeerTraffic } from '../traffic.ts'
@@ -7,7 +8,7 @@ import { hasNativeChaCha, withOpenSsl } from './chacha.ts'
 import { withHandshakeErrors } from './libp2p-errors.ts'
 import { containedNoise } from './libp2p-exceptions.ts'
 import { openHost, prologueOf } from './libp2p-host.ts'
-import { corkedTcp, type NoiseFactory, patchCounts, patchedNoise } from './libp2p-patches.ts'
+import type { NoiseFactory } from './libp2p-internals.ts'
 import { type LinkBounds, Links } from './links.ts'
 import { countedNoise, RECORDS_MAX } from './nonce-counter.ts'
 
@@ -68,7 +69,7 @@ export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2
     announce: options.announce,
     connectionsMax: bounds.clientsMax + NODES_MAX,
     acceptTimeoutMs: bounds.acceptTimeoutMs,
-    tcp: corkedTcp(Number.isFinite(socketsMax) ? { maxConnections: socketsMax } : {}, patchCounts),
+    tcp: tcp(Number.isFinite(socketsMax) ? { maxConnections: socketsMax } : {}),
     encrypters: await encryptersOf(options)
   })
   const links = new Links(host, options.role, bounds)
@@ -93,10 +94,10 @@ async function encryptersOf({ clusterKey, oldClusterKey }: ClusterKeys): Promise
 }
 
 function noiseWith(prologueBytes: Uint8Array): NoiseFactory {
-  const noise = hasNativeChaCha()
-    ? withOpenSsl(patchedNoise({ prologueBytes }, patchCounts))
-    : patchedNoise({ prologueBytes, crypto: pureJsCrypto }, patchCounts)
-  return withHandshakeErrors(containedNoise(countedNoise(noise)))
+  const plain = hasNativeChaCha()
+    ? withOpenSsl(noise({ prologueBytes }))
+    : noise({ prologueBytes, crypto: pureJsCrypto })
+  return withHandshakeErrors(containedNoise(countedNoise(plain)))
 }
 
 /** Rejects jsdom, where libp2p loads but every handshake fails. */

@@ -13,13 +13,9 @@ import { union, variant } from '../../protocol/layout/union.ts'
 import type { Channel, Link, PeerId } from '../transport.ts'
 import { FrameStream, type FrameStreamHandlers } from './frame-stream.ts'
 import { useFastPath } from './libp2p-fast-path.ts'
-import {
-  batchWindowUpdates,
-  limitFrameSize,
-  limitWindowGrowth,
-  skipUnobservedEvents
-} from './libp2p-patches.ts'
+import { asYamuxStream } from './libp2p-internals.ts'
 import { type NonceCounter, nonceCounterOf } from './nonce-counter.ts'
+import { fitWindowToLink, limitFrameSize } from './yamux-window.ts'
 
 export type Hello = Extract<Greeting, { readonly type: 'hello' }>
 
@@ -92,11 +88,8 @@ export class PeerConnection {
    * Channels whose stream both sides have closed because the link is moving to another connection.
    */
   readonly finished = new Set<Channel>()
-  /**
-   * Counts the connection's Noise records. Undefined if the counter could not be attached to
-   * libp2p.
-   */
-  readonly records: NonceCounter | undefined
+  /** Counts the connection's Noise records. */
+  readonly records: NonceCounter
   readonly #held: Record<Channel, Uint8Array[]> = { main: [], bulk: [] }
   #timer: ReturnType<typeof setTimeout> | undefined
 
@@ -142,10 +135,8 @@ export class PeerConnection {
     handlers: FrameStreamHandlers,
     { queuedBytesMax, isFromNode }: StreamOptions
   ): FrameStream {
-    batchWindowUpdates(stream)
+    fitWindowToLink(asYamuxStream(stream), isFromNode)
     limitFrameSize(stream)
-    if (isFromNode) limitWindowGrowth(stream)
-    skipUnobservedEvents(stream)
     const frames = new FrameStream(stream, handlers, {
       bytesMax: GREETING_BYTES_MAX,
       queuedBytesMax

@@ -70,8 +70,8 @@ export class Renewals {
   watch(link: PeerConnection): void {
     const { renewAfterRecords } = this.#deps.bounds
     if (link.dialAddress !== undefined) {
-      link.records?.setLimit(renewAfterRecords, () => void this.#renew(link))
-    } else link.records?.setLimit(renewAfterRecords * 1.25, () => this.#closeWhenIdle(link))
+      link.records.setLimit(renewAfterRecords, () => void this.#renew(link))
+    } else link.records.setLimit(renewAfterRecords * 1.25, () => this.#closeWhenIdle(link))
   }
 
   async #renew(old: PeerConnection): Promise<void> {
@@ -192,7 +192,7 @@ export class Renewals {
   /** Retries the renewal after more traffic, or closes the link if too few nonces remain. */
   #retryLater(old: PeerConnection): void {
     const { records } = old
-    if (records === undefined || !this.#isCurrent(old)) return
+    if (!this.#isCurrent(old)) return
     const { renewAfterRecords } = this.#deps.bounds
     if (records.highest > renewAfterRecords * 1.25) this.#closeWhenIdle(old)
     else records.setLimit(records.highest + renewAfterRecords / 64, () => void this.#renew(old))
@@ -200,7 +200,6 @@ export class Renewals {
 
   #closeWhenIdle(link: PeerConnection): void {
     const { records, peer } = link
-    if (records === undefined) return
     let before = -1
     const poll = (): void => {
       if (!this.#isCurrent(link)) return

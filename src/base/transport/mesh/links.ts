@@ -21,7 +21,7 @@ import { type DialBounds, Dialler } from './dialler.ts'
 import { runOrCrash } from './frame-stream.ts'
 import { dialFailureOf } from './libp2p-errors.ts'
 import type { Host } from './libp2p-host.ts'
-import { observeInput, tcpConnectionOf } from './libp2p-patches.ts'
+import { observeInput, tcpConnectionOf } from './libp2p-internals.ts'
 import {
   encodeHello,
   encodeRefused,

@@ -1,5 +1,6 @@
 import type { Connection } from '@libp2p/interface'
-import { type NoiseFactory, warnOfSkippedPatch, withHandshakeHook } from './libp2p-patches.ts'
+import { assert } from '../../platform/assert.ts'
+import { type NoiseFactory, tcpConnectionOf, withHandshakeHook } from './libp2p-internals.ts'
 
 /** The Noise library has a 32-bit nonce per direction, and fails when it runs out. */
 export const RECORDS_MAX = 2 ** 32
@@ -47,12 +48,10 @@ const counters = new WeakMap<object, NonceCounter>()
 
 /** Wraps Noise to count the encrypted messages of each connection, using Noise's metrics hooks. */
 export function countedNoise(factory: NoiseFactory): NoiseFactory {
-  return withHandshakeHook(factory, (underlying, connection) => {
-    const internals = connection as Record<string, unknown>
-    if (!('metrics' in internals)) return warnOfSkippedPatch('metrics')
+  return withHandshakeHook(factory, (tcp, encrypted) => {
     const count = new NonceCounter()
-    counters.set(underlying, count)
-    internals.metrics = {
+    counters.set(tcp, count)
+    encrypted.metrics = {
       encryptedPackets: { increment: () => count.countSent() },
       decryptedPackets: { increment: () => count.countReceived() },
       decryptErrors: { increment: () => undefined }
@@ -60,10 +59,8 @@ export function countedNoise(factory: NoiseFactory): NoiseFactory {
   })
 }
 
-/** Returns undefined if the internals of libp2p have changed. */
-export function nonceCounterOf(connection: Connection): NonceCounter | undefined {
-  const { maConn } = connection as unknown as { readonly maConn?: object }
-  const counter = maConn === undefined ? undefined : counters.get(maConn)
-  if (counter === undefined) warnOfSkippedPatch('maConn')
+export function nonceCounterOf(connection: Connection): NonceCounter {
+  const counter = counters.get(tcpConnectionOf(connection))
+  assert(counter !== undefined, 'the records of every connection are counted')
   return counter
 }

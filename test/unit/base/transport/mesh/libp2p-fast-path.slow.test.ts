@@ -3,7 +3,7 @@ import type { Socket } from 'node:net'
 import { crc32 } from 'node:zlib'
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
-import { DATA_BYTES_MAX } from '../../../../../src/base/transport/mesh/libp2p-patches.ts'
+import { DATA_BYTES_MAX } from '../../../../../src/base/transport/mesh/libp2p-internals.ts'
 import {
   type Libp2pFixture,
   libp2pFixture,

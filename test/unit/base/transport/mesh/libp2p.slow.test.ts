@@ -1,6 +1,6 @@
 import net, { type AddressInfo, createServer } from 'node:net'
 import { runInNewContext } from 'node:vm'
-import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
+import { afterEach, beforeEach, expect, test } from 'vitest'
 import { openProxy } from '../../../../../bench/links/proxy.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { ListenError } from '../../../../../src/base/transport/errors.ts'
@@ -10,13 +10,6 @@ import {
   peerIdOf,
   prologueOf
 } from '../../../../../src/base/transport/mesh/libp2p-host.ts'
-import {
-  batchWindowUpdates,
-  DATA_BYTES_MAX,
-  ESTABLISHED,
-  limitWindowGrowth,
-  patchCounts
-} from '../../../../../src/base/transport/mesh/libp2p-patches.ts'
 import { longTest } from '../../../../long-test.ts'
 import {
   freePort,
@@ -240,68 +233,6 @@ test('a dial that arrives before start is answered after start', async () => {
   expect(early.links.size).toBe(0)
   const recorder = new Recorder(late, 'late')
   await until(() => early.links.size === 1 && recorder.links.size === 1, 'the link')
-})
-
-/** Collects the warnings about skipped patches until the test ends. */
-function patchWarnings(): string[] {
-  const messages: string[] = []
-  const collect = (warning: NodeJS.ErrnoException): void => {
-    if (warning.code === 'KEYMESH_PATCH_SKIPPED') messages.push(warning.message)
-  }
-  process.on('warning', collect)
-  onTestFinished(() => void process.off('warning', collect))
-  return messages
-}
-
-test('all patches still apply to the installed libp2p', async () => {
-  const warnings = patchWarnings()
-  const [before, a, b] = [{ ...patchCounts }, await stage.open('node'), await stage.open('node')]
-  const [dialler, listener] = [new Recorder(a, 'a'), new Recorder(b, 'b')]
-  dialler.transport.dial(listener.address())
-  await until(() => dialler.links.size === 1 && listener.links.size === 1, 'the link')
-  expect(patchCounts.sockets - before.sockets).toBe(2)
-  expect(patchCounts.decoders - before.decoders).toBe(2)
-  // Main and bulk, at both ends.
-  expect(patchCounts.windows - before.windows).toBe(4)
-  expect(patchCounts.fastPaths - before.fastPaths).toBe(4)
-  expect(patchCounts.windowLimits - before.windowLimits).toBe(4)
-  // The four streams, plus the TCP and Noise layers at both ends.
-  expect(patchCounts.events - before.events).toBe(8)
-  expect(warnings).toEqual([])
-})
-
-test('a full window of the largest frames causes two updates, without which it cannot grow', () => {
-  let updates = 0
-  const recvWindow = 256 * 1024
-  const sendWindowUpdate = (): void => {
-    updates++
-    stream.recvWindowCapacity = recvWindow
-  }
-  const stream = {
-    state: ESTABLISHED,
-    recvWindow,
-    recvWindowCapacity: recvWindow,
-    sendWindowUpdate
-  }
-  batchWindowUpdates(stream)
-  for (let left = recvWindow; left > 0; left -= DATA_BYTES_MAX) {
-    stream.recvWindowCapacity -= Math.min(left, DATA_BYTES_MAX)
-    stream.sendWindowUpdate()
-  }
-  expect(updates).toBe(2)
-})
-
-test('a skipped patch warns once', async () => {
-  const warnings = patchWarnings()
-  for (let i = 0; i < 3; i++) {
-    limitWindowGrowth({})
-    batchWindowUpdates({ sendWindowUpdate: () => {} })
-  }
-  await new Promise(setImmediate)
-  expect(warnings).toEqual([
-    expect.stringContaining('"getRTT"'),
-    expect.stringContaining('"recvWindow"')
-  ])
 })
 
 longTest('repeated crossing dials and closes leave one link per pair', async () => {

@@ -1,14 +1,16 @@
 import { createHook } from 'node:async_hooks'
 import { noise } from '@chainsafe/libp2p-noise'
-import { yamux } from '@chainsafe/libp2p-yamux'
 import { tcp } from '@libp2p/tcp'
+import { yamux } from '@libp2p/yamux'
 import { createLibp2p } from 'libp2p'
-import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { prologueOf } from '../../../../../src/base/transport/mesh/libp2p-host.ts'
-import { patchCounts } from '../../../../../src/base/transport/mesh/libp2p-patches.ts'
-import { encodeHello } from '../../../../../src/base/transport/mesh/link-handshake.ts'
+import {
+  encodeHello,
+  PeerConnection
+} from '../../../../../src/base/transport/mesh/link-handshake.ts'
 import { type LinkBounds, PROTOCOL } from '../../../../../src/base/transport/mesh/links.ts'
 import type { Channel } from '../../../../../src/base/transport/transport.ts'
 import {
@@ -21,6 +23,10 @@ import { Recorder } from '../../../../support/transport/transport-harness.ts'
 
 let stage: Libp2pFixture
 const bounds = { renewAfterRecords: 150, closeTimeoutMs: 50 }
+const attach = vi.spyOn(PeerConnection.prototype, 'attach')
+/** Both count each end of a connection, because both ends are in this process. */
+const streamCount = (): number => attach.mock.calls.length
+const socketCount = (): number => new Set(attach.mock.contexts).size
 
 beforeEach(async () => {
   stage = await libp2pFixture()
@@ -53,9 +59,10 @@ test.each(['node', 'client'] as const)(
   async (role) => {
     const [a, b] = await pair(role)
     const channels: Channel[] = role === 'node' ? ['main', 'bulk'] : ['main']
-    const sockets = patchCounts.sockets
+    const sockets = socketCount()
     const all: number[] = []
-    for (let round = 0; round < 300; round++) {
+    // Until two renewals have been made.
+    for (let round = 0; round < 300 || socketCount() < sockets + 4; round++) {
       const numbers = Array.from({ length: 5 }, (_, i) => round * 5 + i)
       all.push(...numbers)
       for (const channel of channels) {
@@ -71,8 +78,6 @@ test.each(['node', 'client'] as const)(
       expect(numbersOn(b, channel)).toEqual(all)
     }
     expect([a.ups.length, a.downs.length, b.ups.length, b.downs.length]).toEqual([1, 0, 1, 0])
-    // Both ends of each connection are in this process.
-    expect(patchCounts.sockets - sockets).toBeGreaterThanOrEqual(4)
     expect([...a.violations, ...b.violations]).toEqual([])
   }
 )
@@ -80,7 +85,7 @@ test.each(['node', 'client'] as const)(
 test('large frames in flight arrive complete and in order', async () => {
   const [a, b] = await pair('node')
   const big = new Uint8Array(3 * 1024 * 1024)
-  const sockets = patchCounts.sockets
+  const sockets = socketCount()
   let sent = 0
   for (let round = 0; round < 12; round++) {
     for (const channel of ['main', 'bulk'] as const) {
@@ -100,7 +105,7 @@ test('large frames in flight arrive complete and in order', async () => {
     )
   }
   expect([a.downs, b.downs]).toEqual([[], []])
-  expect(patchCounts.sockets - sockets).toBeGreaterThanOrEqual(2)
+  expect(socketCount() - sockets).toBeGreaterThanOrEqual(2)
 })
 
 /** Links two nodes through a proxy. `renew` sends the numbers that cause one renewal. */
@@ -115,12 +120,12 @@ async function proxiedPair(ownBounds: Partial<LinkBounds>) {
   const renew = async (): Promise<number[]> => {
     const numbers = Array.from({ length: bounds.renewAfterRecords }, (_, i) => i)
     // Each end of the new connection has two streams.
-    const streams = patchCounts.fastPaths + 4
+    const streams = streamCount() + 4
     for (const number of numbers) {
       sendNumbers(dialler, listener, 'main', [number])
       await new Promise((resolve) => setImmediate(resolve))
     }
-    await until(() => patchCounts.fastPaths >= streams, 'the new connection')
+    await until(() => streamCount() >= streams, 'the new connection')
     return numbers
   }
   return { dialler, listener, proxy, renew }
