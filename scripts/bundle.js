@@ -1,6 +1,7 @@
 // Bundles the library and the `keymesh` command: loading their modules one by one takes most of the
 // time of an import or of a call such as `keymesh get`. Usage: node scripts/bundle.js DIST
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { isBuiltin } from 'node:module'
 import { join, relative, resolve, sep } from 'node:path'
 import { build } from 'esbuild'
 import { buildForBrowsers } from './browser.js'
@@ -83,6 +84,19 @@ const localLocks = {
   }
 }
 
+/** An ES module has no `require`, with which CommonJS packages load the modules of Node.js. */
+const requiredBuiltins = {
+  name: 'required-builtins',
+  setup(plugin) {
+    plugin.onResolve({ filter: /^[a-z]/ }, ({ kind, path }) =>
+      kind === 'require-call' && isBuiltin(path) ? { path, namespace: 'builtin' } : undefined
+    )
+    plugin.onLoad({ filter: /./, namespace: 'builtin' }, ({ path }) => ({
+      contents: `module.exports = process.getBuiltinModule(${JSON.stringify(path)})`
+    }))
+  }
+}
+
 /**
  * One build for all entry points puts each module into exactly one file, so they share the error
  * classes and all other state. What the sources import lazily gets files of its own.
@@ -94,7 +108,7 @@ async function bundleLibrary() {
     entryPoints: entryPointsFor('default'),
     sourcemap: true,
     sourcesContent: false,
-    plugins: [embeddedFiles(files), localLocks]
+    plugins: [embeddedFiles(files), localLocks, requiredBuiltins]
   })
 }
 

@@ -4,7 +4,8 @@ import { realClock, realTimers } from '../base/platform/system.ts'
 import type { Certificates } from '../base/transport/tls/certificates.ts'
 import { type Backend, STARTING_BACKEND } from '../interfaces/backend/backend.ts'
 import type { NodeBackend } from '../interfaces/backend/node-backend.ts'
-import { metricsText, processMetrics } from '../interfaces/http/metrics.ts'
+import { metricsText } from '../interfaces/http/metrics.ts'
+import { processMetrics } from '../interfaces/http/process-metrics.ts'
 import { startHttpServer } from '../interfaces/http/server.ts'
 import { socketLimit } from './connection-limits.ts'
 import type { Features } from './features.ts'
@@ -28,7 +29,7 @@ export type Listeners = ReadonlyMap<ListenerName, Listener>
 
 /** All metrics of the process, whether or not the HTTP API is on. */
 export async function scrapeProcess(listeners: Listeners, backend: Backend): Promise<string> {
-  return (await listeners.get('http')?.scrape?.()) ?? backend.metrics() + processMetrics()
+  return (await listeners.get('http')?.scrape?.()) ?? backend.metrics() + (await processMetrics())
 }
 
 export interface ListenerDeps {

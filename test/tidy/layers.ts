@@ -191,6 +191,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^classic-level$/, /^src\/core\/storage\/leveldb\/database\/(addon|pages)\.ts$/],
   [/^snappyjs$/, /^src\/core\/storage\//],
   [/^(libp2p|@libp2p\/.*|@chainsafe\/libp2p-.*|@multiformats\/.*)$/, /^src\/base\/transport\//],
+  [/^@prometheus-io\/client$/, /^src\/interfaces\/http\/process-metrics\.ts$/],
   [/^ws$/, /^src\/interfaces\/http\//],
   [/^typebox\/schema$/, /^src\/interfaces\/http\/json-body\.ts$/],
   [/^pino$/, /^src\/(base\/platform|cli)\//],

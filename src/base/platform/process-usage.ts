@@ -14,7 +14,7 @@ export function cpuMs(): number {
 export const eventLoopBusyMs: BusyMs = () => performance.now() - performance.nodeTiming.idleTime
 
 /** Only Linux has /proc, and reading it fails when the process has no file descriptor left. */
-export function ifAvailable<T>(read: () => T): T | undefined {
+function ifAvailable<T>(read: () => T): T | undefined {
   try {
     return read()
   } catch (error) {

@@ -15,7 +15,7 @@ import { errorCodesOf } from './api/openapi.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
 import type { HttpReply } from './exchange.ts'
-import { PROCESS_METRICS, sampleProcess } from './process-metrics.ts'
+import { processMetrics } from './process-metrics.ts'
 import { beginTrace } from './tracing.ts'
 
 /** The status that nginx logs when the client disconnects before the response is sent. */
@@ -151,11 +151,9 @@ export async function sendMetrics(
   reply.type(METRICS_TYPE).send(text)
 }
 
-export function ownMetrics(metrics: HttpMetrics, backend: Backend): string {
-  return backend.metrics() + metricsText(HTTP_METRICS, metrics) + processMetrics()
+export async function ownMetrics(metrics: HttpMetrics, backend: Backend): Promise<string> {
+  return backend.metrics() + metricsText(HTTP_METRICS, metrics) + (await processMetrics())
 }
-
-export const processMetrics = (): string => metricsText(PROCESS_METRICS, sampleProcess())
 
 export function metricsText<S>(metrics: readonly Metric<S>[], source: S): string {
   let text = ''

@@ -115,7 +115,7 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
       backend = nodeBackend
       if (backend.inspection) backend.inspection.traffic.httpErrors = () => metrics.errors()
     },
-    metrics: async () => ownMetrics(metrics, backend),
+    metrics: () => ownMetrics(metrics, backend),
     stop: async (graceMs) => {
       watches.end()
       sockets.end()

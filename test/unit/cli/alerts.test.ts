@@ -8,7 +8,7 @@ import type { Metric } from '../../../src/base/platform/metrics.ts'
 import { NODE_METRICS } from '../../../src/core/server/metrics/node.ts'
 import { noResults } from '../../../src/core/server/recording/request-log.ts'
 import { HTTP_METRICS, HttpMetrics, metricsText } from '../../../src/interfaces/http/metrics.ts'
-import { PROCESS_METRICS } from '../../../src/interfaces/http/process-metrics.ts'
+import { processMetrics } from '../../../src/interfaces/http/process-metrics.ts'
 import { REDIS_DATABASE_METRICS } from '../../../src/interfaces/redis/feature.ts'
 import { REDIS_SERVER_METRICS } from '../../../src/interfaces/redis/server/metrics.ts'
 import { parseMetrics } from '../../support/http/metrics-parser.ts'
@@ -25,9 +25,14 @@ const runbookOf = (name: string, base = 'docs'): string =>
   `${base}/troubleshooting.md#${name.toLowerCase()}`
 
 const REDIS_METRICS = [...REDIS_DATABASE_METRICS, ...REDIS_SERVER_METRICS]
+const PROCESS_METRICS = [...parseMetrics(await processMetrics())].map(([name, { type }]) => ({
+  name,
+  type,
+  labels: []
+}))
 const METRICS = new Map(
   [...HTTP_METRICS, ...NODE_METRICS, ...REDIS_METRICS, ...PROCESS_METRICS].map(
-    (metric): [string, Pick<Metric<never>, 'type' | 'labels'>] => [metric.name, metric]
+    (metric): [string, Pick<Metric<never>, 'labels'> & { type: string }] => [metric.name, metric]
   )
 )
 
