@@ -7,8 +7,7 @@ import { RedisWorkload } from '../redis/workload.ts'
 import { HistoryWorkload } from '../workloads/history/workload.ts'
 import { WatchWorkload } from '../workloads/watches.ts'
 
-// The history workload of the seeds, with few faults and many calls. Mutants use it to prove that
-// its checks can fail.
+// The history workload of the seeds, with few faults and many calls.
 
 const SHAPE = { nodes: 3, replicas: 3, partitions: 4, clients: 3, limits: { recentChangesMax: 1 } }
 const STEPS_MIN = 80

@@ -1,0 +1,142 @@
+import type { Mutant } from './mutant.ts'
+
+/** Faults in other areas that only seeds find. */
+export const OTHER_MUTANTS: readonly Mutant[] = [
+  {
+    id: 'M31',
+    description: 'a node accepts a cluster map older than its current map',
+    edits: [
+      {
+        file: 'src/core/mesh/membership/map-manager.ts',
+        from: 'if (received.map.epoch <= (known?.epoch ?? 0)) return',
+        to: 'if (received.map.epoch === known?.epoch) return'
+      }
+    ]
+  },
+  {
+    id: 'M35',
+    description: 'the state machine reads the local clock when it applies an entry',
+    edits: [
+      {
+        file: 'src/core/replication/log/log-replica.ts',
+        from: 'this.states.apply(entry, this.#findLog)',
+        to: 'this.states.apply(entry, this.#findLog, this.#deps.clock.wall())'
+      },
+      {
+        file: 'src/core/state/log-state.ts',
+        from: 'Entry, findLog: FindLog): AppliedEntry {',
+        to: 'Entry, findLog: FindLog, now = 0): AppliedEntry {'
+      },
+      {
+        file: 'src/core/state/log-state.ts',
+        from: '{ index, term }, data, findLog)',
+        to: '{ index, term }, data, findLog, now)'
+      },
+      {
+        file: 'src/core/state/log-state.ts',
+        from: 'findLog: FindLog): AppliedEntry {\n    const body = decodeBody(data)',
+        to:
+          'findLog: FindLog, now = 0): AppliedEntry {\n' +
+          '    const body = { ...decodeBody(data), time: Math.max(decodeBody(data).time, now) }'
+      }
+    ]
+  },
+  {
+    id: 'M36',
+    description: 'all commands of an entry get the entry index as their revision',
+    edits: [
+      {
+        file: 'src/core/state/state-machine.ts',
+        from: 'number: ++this.#counter,',
+        to: 'number: Math.max(++this.#counter, 0) * 0 + this.#applied.index,'
+      }
+    ]
+  },
+  {
+    id: 'M143',
+    description: 'a scan skips the key at which a page had to end',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/scans.ts',
+        from: '  return reverse ? keyAfter(key) : key\n',
+        to: '  return reverse ? key : keyAfter(key)\n'
+      }
+    ]
+  },
+  {
+    id: 'M144',
+    description: 'a scan returns keys before all groups have been read up to them',
+    edits: [
+      {
+        file: 'src/client/operations/scans/scan.ts',
+        from: 'isFurther(least, bound, reverse)',
+        to: 'isFurther(bound, least, reverse)'
+      }
+    ]
+  },
+  {
+    id: 'M145',
+    description: 'the sweeper deletes keys before their TTL has elapsed',
+    edits: [
+      {
+        file: 'src/core/state/keys/keys.ts',
+        from: '    if (current !== undefined) {\n      // The key has not',
+        to: '    if (current !== undefined && context.time < 0) {\n' + '      // The key has not'
+      },
+      {
+        file: 'src/core/replication/sweeping/expired-keys.ts',
+        from: 'if (expiresAt > now) return',
+        to: 'if (expiresAt > now + 1_000) return'
+      }
+    ]
+  },
+  {
+    id: 'M147',
+    description: 'the sweeper stops after a sweep that finds no expired key',
+    edits: [
+      {
+        file: 'src/core/state/keys/expiry-index.ts',
+        from: '    this.#table.set(rowKey, NO_BYTES)\n    this.schedule(after)\n',
+        to: '    this.#table.set(rowKey, NO_BYTES)\n'
+      },
+      {
+        file: 'src/core/replication/sweeping/expired-keys.ts',
+        from: 'state.expiries.schedule(hasHeldKeys ? 0 : due.next)',
+        to: 'if (due.keys.length > 0) state.expiries.schedule(hasHeldKeys ? 0 : due.next)'
+      }
+    ]
+  },
+  {
+    id: 'M150',
+    description: 'a change uses its revision as its position, even if it is committed later',
+    edits: [
+      {
+        file: 'src/core/state/keys/keys.ts',
+        from: '{ position, rowKey, record, revision: next.revision,',
+        to: '{ position: next.revision, rowKey, record, revision: next.revision,'
+      }
+    ]
+  },
+  {
+    id: 'M154',
+    description: 'the cursor of the first change of a reply covers the whole reply',
+    edits: [
+      {
+        file: 'src/client/operations/watches/watcher.ts',
+        from: '? { position: next === undefined ? upTo : position }',
+        to: '? { position: upTo }'
+      }
+    ]
+  },
+  {
+    id: 'M2633',
+    description: 'a low disk refuses a transaction that only deletes',
+    edits: [
+      {
+        file: 'src/base/protocol/operations.ts',
+        from: "'keeps' : spaceOfWork(parts)",
+        to: "'keeps' : 'grows'"
+      }
+    ]
+  }
+]
