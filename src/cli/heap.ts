@@ -121,5 +121,6 @@ export function postponeTurboFan(): void {
 }
 
 function isChosen(name: string): boolean {
-  return process.execArgv.some((flag) => flag.replaceAll('_', '-').includes(name))
+  const flags = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ')
+  return flags.replaceAll('_', '-').includes(name)
 }

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import process from 'node:process'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 
 const MODULE = new URL('../../../src/cli/heap.ts', import.meta.url).href
 const GIB = 1024 ** 3
@@ -27,6 +27,19 @@ test('the heap may double, unless memory is very scarce or the user has chosen t
   expect(changesFlags(`letHeapGrow(${GIB})`)).toBe(true)
   expect(changesFlags(`letHeapGrow(${GIB / 4})`)).toBe(false)
   expect(changesFlags(`letHeapGrow(${GIB})`, ['--heap_growing_percent=20'])).toBe(false)
+})
+
+test('a size of the young generation in NODE_OPTIONS is kept', () => {
+  const call = `limitYoungGeneration()
+    for (let i = 0, kept = []; i < 3_000_000; i++) {
+      kept[i % 300_000] = { list: [i] }
+      if (i % 10_000 === 0) await new Promise(setImmediate)
+    }`
+  const flags = ['--no-allocation-site-pretenuring']
+  expect(changesFlags(call, flags)).toBe(true)
+  vi.stubEnv('NODE_OPTIONS', '--max-semi-space-size=64')
+  onTestFinished(() => void vi.unstubAllEnvs())
+  expect(changesFlags(call, flags)).toBe(false)
 })
 
 test('a command limits the growth, unless the user has chosen it', () => {

@@ -146,4 +146,4 @@ const readLocation = (input: ByteReader): Location => ({
   length: input.varint()
 })
 
-const checksumOf = (row: Uint8Array | undefined): number => crc32(row ?? '')
+const checksumOf = (row: Uint8Array | undefined): number => (row ? crc32(row) : 0)

@@ -1,4 +1,3 @@
-import { isAscii } from 'node:buffer'
 import type { ClassicLevel, Iterator, IteratorOptions } from 'classic-level'
 import { errorCode } from '../../../../base/platform/errors.ts'
 import { isLastPage, type KeyRange, PAGE_BYTES } from '../../../../base/platform/state-store.ts'
@@ -89,6 +88,9 @@ export async function readRow(level: Level, { gte, lt }: KeyRange): Promise<Entr
 export async function isAbsenceCertain(level: Level, key: Uint8Array): Promise<boolean> {
   return (await level.keys({ gte: key, limit: 1 }).all()).length > 0
 }
+
+/** Unlike that of node:buffer, it is safe for short arrays; see base/platform/crc32.ts. */
+const isAscii = (key: Uint8Array): boolean => key.every((byte) => byte < 0x80)
 
 /** Reads a page as `StateView.page` defines it. */
 export async function readPage(level: Level, range: KeyRange, limit: number): Promise<Entry[]> {
