@@ -4,6 +4,7 @@ import type { Logger } from '../base/platform/logger.ts'
 import { UnusableData } from '../core/runtime/unusable-data.ts'
 import { syncDirectoryNow, syncParentNow } from '../core/storage/disk/directory-sync.ts'
 import { attempt } from '../core/storage/disk/file-errors.ts'
+import { makePrivate, makeTreePrivate, PRIVATE_FILE } from '../core/storage/disk/permissions.ts'
 import { StoreLocked } from '../core/storage/errors.ts'
 import { cleanPath } from './setting-text.ts'
 
@@ -11,6 +12,10 @@ const FORMAT_FILE = 'format'
 const FORMAT = 1
 /** `keymesh recover` builds the new cluster in this subdirectory before moving it into place. */
 export const RECOVERED_DIRECTORY = 'recovered'
+
+/** The names that a node, `keymesh recover` and `keymesh dev` create in a data directory. */
+export const OWN_FILES: RegExp =
+  /^(\.gitignore|format|node\.key~?|log|state|recovered|(before-)?recovery-.+|process-\d+|node-\d+(\.log)?)$/
 
 export function cleanDataPath(data: string, logger: Logger): string {
   return cleanPath('data', data, fs.existsSync, (reason) => {
@@ -51,7 +56,7 @@ export function checkDataDirectory(directory: string): void {
 export function markDataDirectory(directory: string): void {
   const file = path.join(directory, FORMAT_FILE)
   if (fs.existsSync(file)) return
-  fs.writeFileSync(file, `${FORMAT}\n`, { flush: true })
+  fs.writeFileSync(file, `${FORMAT}\n`, { mode: PRIVATE_FILE, flush: true })
   syncDirectoryNow(directory)
   // The program that created the directory may not have synced its parent.
   syncParentNow(directory)
@@ -64,6 +69,23 @@ export function markDataDirectory(directory: string): void {
 export function hideFromGit(directory: string): void {
   if (fs.readdirSync(directory).length > 0) return
   fs.writeFileSync(path.join(directory, '.gitignore'), '*\n')
+}
+
+/**
+ * Keeps other users of the machine from reading the data in `directory`. The directory itself stays
+ * as it is if it has other files, because it may be a shared one such as /tmp. Throws DiskFault.
+ */
+export function protectDataDirectory(directory: string, logger: Logger): void {
+  // Windows has access control lists instead of modes.
+  if (process.platform === 'win32') return
+  attempt(`protect ${directory}`, () => {
+    const names = fs.readdirSync(directory).filter((name) => name !== 'lost+found')
+    const own = names.filter((name) => OWN_FILES.test(name))
+    const open = own.filter((name) => !makeTreePrivate(path.join(directory, name)))
+    if ((own.length === names.length && makePrivate(directory)) || open.length === 0) return
+    const advice = "make the node's user their owner, on a file system that has modes"
+    logger.log('warn', 'cannot make files private', { directory, files: open.join(' '), advice })
+  })
 }
 
 /**

@@ -35,7 +35,7 @@ export function correctNodeFiles(data: string, logger: Logger): void {
     if (!fs.existsSync(file)) continue
     const bytes = attempt(`read ${file}`, () => fs.readFileSync(file))
     if (isIntact(bytes) || !flipUntil(bytes, () => isIntact(bytes) && isConfirmed(bytes))) continue
-    attempt(`write ${file}`, () => replaceFile(file, bytes, fs.statSync(file).mode))
+    attempt(`write ${file}`, () => replaceFile(file, bytes))
     logger.log('error', 'flipped bit corrected', { file })
   }
 }

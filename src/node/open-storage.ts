@@ -24,7 +24,7 @@ import { openWithinIndexMemory } from '../core/storage/leveldb/repair/index-memo
 import { awaitsTableRepair } from '../core/storage/leveldb/repair/table-repair.ts'
 import { openVerifiedLevel } from '../core/storage/leveldb/verification/verified-store.ts'
 import { extraStorageFiles, openValueFilesMax } from './connection-limits.ts'
-import { claimDataDirectory, hideFromGit } from './data-directory.ts'
+import { claimDataDirectory, hideFromGit, protectDataDirectory } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'
 import { rollBackDamagedBatch } from './store-rollback.ts'
 
@@ -57,8 +57,9 @@ export async function openStore(data: string, limits: StoreOptions): Promise<Ope
     // A mapped table needs no file descriptor.
     const openTablesMax = Math.min(limits.openTablesMax, MAPPED_TABLES + extraStorageFiles())
     const logDisk = openFiles(logDirectory(data))
-    const store = await openWithReserve(data, logDisk, { ...limits, openTablesMax })
     const valueDisk = openFiles(stateDirectory(data), openValueFilesMax())
+    protectDataDirectory(data, limits.logger)
+    const store = await openWithReserve(data, logDisk, { ...limits, openTablesMax })
     const close = (done: () => void): void => {
       store.close(() => {
         for (const disk of [logDisk, valueDisk]) disk.close()
@@ -125,5 +126,5 @@ export function nodeKeyFile(data: string, key: Uint8Array): RestorableFile {
 }
 
 function writeNodeKey(file: string, key: Uint8Array): void {
-  attempt(`write ${file}`, () => replaceFile(file, key, 0o600))
+  attempt(`write ${file}`, () => replaceFile(file, key))
 }

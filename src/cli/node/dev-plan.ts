@@ -2,6 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
+import { OWN_FILES } from '../../node/data-directory.ts'
 import { checkOptions, type HttpAddress, InvalidOptions, isLoopback } from '../../node/options.ts'
 import type { DevNode } from './dev-process.ts'
 
@@ -11,9 +12,6 @@ const P2P_PORT = 7101
 const PORT_MAX = 65_535
 /** Not 6379, because a real Redis may be running on the same machine. */
 const REDIS_PORT = 6101
-/** The names that a node, `keymesh recover` and `keymesh dev` create in a data directory. */
-const OWN_FILES =
-  /^(\.gitignore|format|node\.key~?|log|state|recovered|(before-)?recovery-.+|node-\d+(\.log)?)$/
 
 interface DevRequest {
   readonly data: string

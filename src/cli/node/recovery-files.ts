@@ -14,6 +14,7 @@ import { type Recovery, recoverCluster } from '../../core/recovery/recovery.ts'
 import type { SurvivingNode } from '../../core/recovery/recovery-source.ts'
 import { syncDirectoryNow } from '../../core/storage/disk/directory-sync.ts'
 import { openFiles, syncFile } from '../../core/storage/disk/files.ts'
+import { PRIVATE_DIRECTORY } from '../../core/storage/disk/permissions.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
 import { openLevel } from '../../core/storage/leveldb/database/open-level.ts'
 import { openWithNewManifestIfNeeded } from '../../core/storage/leveldb/repair/manifest-repair.ts'
@@ -254,7 +255,7 @@ async function swapDirectories(data: string, locks: readonly StateStore[]): Prom
   const from = path.join(data, RECOVERED_DIRECTORY)
   const old = path.join(from, 'old')
   const [log, state] = ['log', 'state'] as const
-  if (!fs.existsSync(old)) fs.mkdirSync(old)
+  if (!fs.existsSync(old)) fs.mkdirSync(old, PRIVATE_DIRECTORY)
   const exists = (...names: readonly string[]): boolean => fs.existsSync(path.join(...names))
   if (exists(from, log)) {
     if (exists(data, log)) move(path.join(data, log), path.join(old, log))

@@ -4,6 +4,7 @@ import { conditionOf } from '../../base/platform/disk.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { memoryLimit } from '../../base/platform/memory-limit.ts'
+import { OTHERS } from '../../core/storage/disk/permissions.ts'
 import { mapListeners, urlText } from '../../node/listener-urls.ts'
 import type { NodeOptions } from '../../node/options.ts'
 import { needsOperator, retryWhileTemporary, StartInterrupted } from '../../node/start-retries.ts'
@@ -54,6 +55,8 @@ export async function start<N extends StartedNode>(startOptions: StartOptions<N>
     const logger = stderrLogger(logLevel, startOptions.logFields)
     exitOnUncaughtException(logger)
     logWarnings(logger)
+    // For LevelDB's files, in case the node may not change the mode of their directory.
+    process.umask(OTHERS)
     const stopping = new AbortController()
     const { signal } = stopping
     const wait = { logger, signal, deadline: performance.now() + timeoutMs }

@@ -1,5 +1,6 @@
 import fs from 'node:fs'
 import path from 'node:path'
+import { PRIVATE_DIRECTORY } from './disk/permissions.ts'
 import { LINK_PREFIX } from './leveldb/formats/file-names.ts'
 import { LOCATION_FILE } from './values/location-file.ts'
 import { isValueFile } from './values/value-files.ts'
@@ -9,7 +10,7 @@ import { isValueFile } from './values/value-files.ts'
  * instead. A temporary copy uses symbolic links, which also reach other file systems.
  */
 export function copyStore(from: string, to: string, isTemporary: boolean): void {
-  fs.mkdirSync(to)
+  fs.mkdirSync(to, PRIVATE_DIRECTORY)
   for (const entry of fs.readdirSync(from, { withFileTypes: true })) {
     const { name } = entry
     if (name === 'LOCK' || name.startsWith('LOG') || name.startsWith(LINK_PREFIX)) continue

@@ -2,6 +2,7 @@ import fs from 'node:fs'
 import { assert } from '../../../base/platform/assert.ts'
 import { type AppendFile, isOutOfSpace, PADDING_BYTE } from '../../../base/platform/disk.ts'
 import { attempt, ignoringFileErrors, toDiskFault } from './file-errors.ts'
+import { PRIVATE_FILE } from './permissions.ts'
 
 const PADDING = new Uint8Array(256 * 1024).fill(PADDING_BYTE)
 /** For larger appends, writing the padding costs more than the syncs save. */
@@ -24,7 +25,7 @@ export class RealAppendFile implements AppendFile {
   constructor(path: string, isPadded: boolean, open: Set<RealAppendFile>) {
     this.#path = path
     this.#isPadded = isPadded
-    this.#fd = fs.openSync(path, fs.constants.O_WRONLY | fs.constants.O_CREAT)
+    this.#fd = fs.openSync(path, fs.constants.O_WRONLY | fs.constants.O_CREAT, PRIVATE_FILE)
     this.#end = this.#size = fs.fstatSync(this.#fd).size
     this.#open = open.add(this)
   }

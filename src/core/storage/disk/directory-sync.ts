@@ -1,6 +1,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { errorCode } from '../../../base/platform/errors.ts'
+import { PRIVATE_DIRECTORY } from './permissions.ts'
 
 /**
  * Error codes of systems that cannot sync a directory: Windows, some shared folders, FUSE and
@@ -56,7 +57,7 @@ export function makeDirectory(directory: string): void {
   for (; !fs.existsSync(at) && at !== path.dirname(at); at = path.dirname(at)) missing.push(at)
   for (const ancestor of missing.reverse()) {
     try {
-      fs.mkdirSync(ancestor)
+      fs.mkdirSync(ancestor, PRIVATE_DIRECTORY)
     } catch (error) {
       // Another process may have just created the directory.
       if (!isDirectory(ancestor)) throw error

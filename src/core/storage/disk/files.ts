@@ -7,6 +7,7 @@ import { RealAppendFile } from './append-file.ts'
 import { syncDirectory, syncDirectoryNow } from './directory-sync.ts'
 import { attempt, ignoringFileErrors, toDiskFault } from './file-errors.ts'
 import { FileReaders, readFully } from './file-readers.ts'
+import { PRIVATE_DIRECTORY, PRIVATE_FILE } from './permissions.ts'
 
 const NAME = /^[a-z0-9.-]+$/
 /** The suffix of the temporary file of `replace`. NAME excludes it, so `list` hides the file. */
@@ -32,7 +33,9 @@ export function openFiles(
   directory: string,
   readersMax = READERS_DEFAULT
 ): Disk & { close(): void } {
-  attempt(`create ${directory}`, () => fs.mkdirSync(directory, { recursive: true }))
+  attempt(`create ${directory}`, () =>
+    fs.mkdirSync(directory, { recursive: true, mode: PRIVATE_DIRECTORY })
+  )
   const at = (name: string): string => {
     assert(NAME.test(name), `not a file name: ${name}`)
     return path.join(directory, name)
@@ -91,8 +94,8 @@ function listFiles(directory: string): string[] {
   return names.filter((name) => NAME.test(name) && isFile(path.join(directory, name))).sort()
 }
 
-export function replaceFile(file: string, bytes: Uint8Array, mode = 0o666): void {
-  fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { mode, flush: true })
+export function replaceFile(file: string, bytes: Uint8Array): void {
+  fs.writeFileSync(file + TEMPORARY_SUFFIX, bytes, { mode: PRIVATE_FILE, flush: true })
   fs.renameSync(file + TEMPORARY_SUFFIX, file)
   syncDirectoryNow(path.dirname(file))
 }
@@ -110,7 +113,7 @@ function replaceWith(
     // Not the temporary file of `replaceFile`, which may run meanwhile.
     const next = `${file}.next${TEMPORARY_SUFFIX}`
     const end = (error: unknown): void => done(error ? toDiskFault(action, error) : undefined)
-    attempt(action, () => fs.writeFileSync(next, bytes))
+    attempt(action, () => fs.writeFileSync(next, bytes, { mode: PRIVATE_FILE }))
     const fd = attempt(action, () => fs.openSync(next, 'r+'))
     fs.fsync(fd, (error) => {
       try {
