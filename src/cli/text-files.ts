@@ -1,11 +1,6 @@
 import fs from 'node:fs'
 import { errorCode } from '../base/platform/errors.ts'
-import { utf8Text } from '../base/protocol/bytes.ts'
-import {
-  findEncodingError,
-  findJsonError,
-  stripByteOrderMark
-} from '../base/protocol/json-syntax.ts'
+import { findJsonError } from '../base/protocol/json-syntax.ts'
 import { InvalidOptions } from '../node/options.ts'
 
 const PIPE_MS_MAX = 5_000
@@ -55,9 +50,11 @@ function sleepSync(): void {
 
 /** Decodes UTF-8 and strips any byte order mark. Throws InvalidOptions for other encodings. */
 export function decodeTextFile(bytes: Uint8Array, source: string): string {
-  const fault = findEncodingError(bytes)
-  if (fault !== undefined) throw new InvalidOptions(`${source} ${fault}; save it as UTF-8`)
-  return stripByteOrderMark(utf8Text(bytes) ?? '')
+  try {
+    return new TextDecoder('utf-8', { fatal: true }).decode(bytes)
+  } catch (cause) {
+    throw new InvalidOptions(`${source} is not UTF-8; save it as UTF-8`, { cause })
+  }
 }
 
 /** Throws InvalidOptions with the line and column of a syntax error. */

@@ -1,31 +1,8 @@
-import { utf8, utf8Text } from './bytes.ts'
-
 // Explains why a text is not valid JSON. Each message continues a sentence that starts with the
-// name of the input ("FILE is UTF-16"). This is slower than JSON.parse.
+// name of the input ("FILE is not JSON"). This is slower than JSON.parse.
 
-const BYTE_ORDER_MARK = '\ufeff'
 /** The nesting limit, far above the depth of any valid request or file. */
 const LEVELS_MAX = 500
-
-/** RFC 8259, section 8.1, allows a parser to ignore a byte order mark. */
-export function stripByteOrderMark(text: string): string {
-  return text.startsWith(BYTE_ORDER_MARK) ? text.slice(1) : text
-}
-
-const lenient = new TextDecoder('utf-8', { ignoreBOM: true })
-
-/** Describes why and where `bytes` is not UTF-8. Returns undefined for valid UTF-8. */
-export function findEncodingError(bytes: Uint8Array): string | undefined {
-  const [first = 1, second = 1] = bytes
-  // UTF-16 JSON starts with a byte order mark, or with an ASCII character and its zero byte.
-  if (first === 0 || second === 0 || ((first ^ second) === 1 && first >= 0xfe)) return 'is UTF-16'
-  if (first === 0x1f && second === 0x8b) return 'is compressed with gzip'
-  if (utf8Text(bytes) !== undefined) return undefined
-  const [before = ''] = lenient.decode(bytes).split('\ufffd', 1)
-  const byte = bytes[utf8(before).length] ?? 0
-  const text = stripByteOrderMark(before)
-  return `is not UTF-8 (byte 0x${byte.toString(16)} at ${lineAndColumn(text, text.length)})`
-}
 
 const PLAIN = /[ \t\r\n]+|[{}[\],:]|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y
 const ESCAPE = /\\(?:["\\/bfnrt]|u[\dA-Fa-f]{4})/y

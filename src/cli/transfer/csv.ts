@@ -1,12 +1,11 @@
 import { pipeline, Readable } from 'node:stream'
 import { CsvError, parse } from 'csv-parse'
 import {
-  decode,
   type Format,
   type Input,
   invalidLine,
-  LINE_BYTES_MAX,
   LINE_END,
+  LINE_LENGTH_MAX,
   type Line
 } from './format.ts'
 import { EXPORTED_FIELDS, type Fields, isKeyField, quote, type Row, refuse } from './record.ts'
@@ -29,7 +28,7 @@ const FORMULA = /^(?!-?[\d.]+$)'*[=+\-@\t\r]/
 
 const CSV_PROBLEMS: Readonly<Record<string, string>> = {
   CSV_QUOTE_NOT_CLOSED: OPEN_QUOTE,
-  CSV_MAX_RECORD_SIZE: `the row has more than ${LINE_BYTES_MAX} bytes, or a quote is not closed`
+  CSV_MAX_RECORD_SIZE: `the row has more than ${LINE_LENGTH_MAX} characters, or a quote is not closed`
 }
 
 interface Header {
@@ -98,10 +97,9 @@ async function* readBelow(header: Header, { chunks, keyField }: Input): AsyncIte
   const parser = parse({
     delimiter: header.delimiters,
     recordDelimiter: ['\r\n', '\n', '\r'],
-    encoding: 'latin1',
     relaxColumnCount: true,
     relaxQuotes: true,
-    maxRecordSize: LINE_BYTES_MAX,
+    maxRecordSize: LINE_LENGTH_MAX,
     raw: true,
     // The types of csv-parse do not reflect the option `raw`.
     onRecord: toLine as never
@@ -128,12 +126,11 @@ const hasOpenQuote = (cell: string, raw: string): boolean =>
 function parseRow(header: readonly string[], cells: readonly string[]): Row {
   const row = new Map<string, string>()
   for (const [i, cell] of cells.entries()) {
-    const name = decode(header[i] ?? '').trim()
+    const name = (header[i] ?? '').trim()
     if (name === '' && cell === '') continue
     if (name === '') refuse(`column ${i + 1} has no name; quote values that contain the delimiter`)
     if (row.has(name)) refuse(`two columns have the name ${quote(name)}`)
-    const text = decode(cell)
-    row.set(name, text.startsWith("'") && FORMULA.test(text) ? text.slice(1) : text)
+    row.set(name, cell.startsWith("'") && FORMULA.test(cell) ? cell.slice(1) : cell)
   }
   return Object.fromEntries(row)
 }

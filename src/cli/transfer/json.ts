@@ -1,13 +1,6 @@
 import { errorMessage } from '../../base/platform/errors.ts'
 import { findJsonError } from '../../base/protocol/json-syntax.ts'
-import {
-  decode,
-  type Format,
-  type Input,
-  invalidLine,
-  LINE_BYTES_MAX,
-  type Line
-} from './format.ts'
+import { type Format, type Input, invalidLine, LINE_LENGTH_MAX, type Line } from './format.ts'
 import { type Fields, quote, type Row, refuse } from './record.ts'
 
 /** Writes one object per line. Also reads indented objects, and an array of objects. */
@@ -50,8 +43,8 @@ function embedded(text: string): unknown {
 async function* readObjects({ chunks }: Input): AsyncIterable<Line> {
   const splitter = new ObjectSplitter()
   for await (const chunk of chunks) {
-    yield* splitter.push(chunk.toString('latin1'))
-    if (splitter.pendingBytes > LINE_BYTES_MAX) break
+    yield* splitter.push(chunk)
+    if (splitter.pendingLength > LINE_LENGTH_MAX) break
   }
   yield* splitter.end()
 }
@@ -71,7 +64,7 @@ class ObjectSplitter {
   /** The last character seen outside a string, not counting white space. */
   #lastSign = ''
 
-  get pendingBytes(): number {
+  get pendingLength(): number {
     return this.#pending.length
   }
 
@@ -94,8 +87,10 @@ class ObjectSplitter {
   }
 
   end(): readonly Line[] {
-    if (this.pendingBytes > LINE_BYTES_MAX) {
-      return [invalidLine(this.#firstLine, `the object has more than ${LINE_BYTES_MAX} bytes`)]
+    if (this.pendingLength > LINE_LENGTH_MAX) {
+      return [
+        invalidLine(this.#firstLine, `the object has more than ${LINE_LENGTH_MAX} characters`)
+      ]
     }
     const rest = this.#state === 'between' ? [] : this.#take('')
     return this.#isInArray ? [...rest, invalidLine(this.#line, 'the array is not closed')] : rest
@@ -140,7 +135,7 @@ class ObjectSplitter {
     this.#depth = 0
     if (COMMENT.test(text)) return []
     if (!text.startsWith('{')) this.#isInArray &&= !text.trimEnd().endsWith(']')
-    return [{ number: this.#firstLine, parse: () => parseObject(decode(text)) }]
+    return [{ number: this.#firstLine, parse: () => parseObject(text) }]
   }
 }
 

@@ -2,7 +2,7 @@ import { createReadStream } from 'node:fs'
 import { type FileHandle, open, stat, writeFile } from 'node:fs/promises'
 import process from 'node:process'
 import { addAbortSignal } from 'node:stream'
-import { errorMessage } from '../../base/platform/errors.ts'
+import { errorCode, errorMessage } from '../../base/platform/errors.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { readAt } from '../data-files/input-files.ts'
 import { openTemporary } from '../data-files/temporary-file.ts'
@@ -11,8 +11,12 @@ import type { Line } from './format.ts'
 import { firstLineOf, JSON_LINES } from './json.ts'
 
 const CHUNK_BYTES = 256 * 1024
-const UTF_16_MARKS: Readonly<Record<string, string>> = { fffe: 'utf-16le', feff: 'utf-16be' }
-const UTF_8_MARK = 'efbbbf'
+/** As in the WHATWG Encoding Standard, these first two bytes declare the encoding. */
+const BYTE_ORDER_MARKS: Readonly<Record<string, string>> = {
+  efbb: 'utf-8',
+  fffe: 'utf-16le',
+  feff: 'utf-16be'
+}
 
 export interface ReadOptions {
   /** `jsonl` or `csv`. By default, input that begins with `[` or `{` is JSON. */
@@ -51,35 +55,33 @@ export class Source implements AsyncDisposable {
   }
 
   async lines({ format, encoding, keyField }: ReadOptions): Promise<AsyncIterable<Line>> {
-    const start = (await this.#chunks(encoding).next()).value?.toString() ?? ''
-    if (start.includes('\0')) {
-      const advice = 'save it as CSV or JSON lines in UTF-8, or use "keymesh restore" for a backup'
-      throw new InvalidOptions(`${this.name} is not a text file; ${advice}`)
-    }
+    const start = (await this.#chunks(encoding).next()).value ?? ''
+    if (start.includes('\0')) throw this.#notText()
     const isJson = format === undefined ? /^[[{]/.test(firstLineOf(start)) : format === 'jsonl'
     return (isJson ? JSON_LINES : CSV).read({ chunks: this.#chunks(encoding), start, keyField })
   }
 
-  /** Converts the text to UTF-8, and drops the byte order mark. */
-  async *#chunks(given: string | undefined): AsyncGenerator<Buffer, undefined> {
+  async *#chunks(encoding = 'utf-8'): AsyncGenerator<string, undefined> {
     try {
       const { size } = await this.#handle.stat()
-      const mark = (await this.#read(0)).toString('hex', 0, 3)
-      const encoding = mark === UTF_8_MARK ? undefined : (UTF_16_MARKS[mark.slice(0, 4)] ?? given)
-      const decoder = encoding && new TextDecoder(encoding, { fatal: true })
-      for (let position = mark === UTF_8_MARK ? 3 : 0; position < size; position += CHUNK_BYTES) {
-        const chunk = await this.#read(position)
+      const mark = Buffer.from(await readAt(this.#handle, 0, 2)).toString('hex')
+      const decoder = new TextDecoder(BYTE_ORDER_MARKS[mark] ?? encoding, { fatal: true })
+      for (let position = 0; position < size; position += CHUNK_BYTES) {
+        const chunk = await readAt(this.#handle, position, CHUNK_BYTES)
         this.fraction = position / size
-        yield decoder ? Buffer.from(decoder.decode(chunk, { stream: true })) : chunk
+        yield decoder.decode(chunk, { stream: position + CHUNK_BYTES < size })
       }
-      if (decoder) yield Buffer.from(decoder.decode())
     } catch (cause) {
+      if (errorCode(cause) === 'ERR_ENCODING_INVALID_ENCODED_DATA') throw this.#notText()
       throw new InvalidOptions(`cannot read ${this.name}: ${errorMessage(cause)}`, { cause })
     }
   }
 
-  async #read(position: number): Promise<Buffer> {
-    return Buffer.from(await readAt(this.#handle, position, CHUNK_BYTES))
+  #notText(): Error {
+    return new InvalidOptions(
+      `${this.name} is not text in the expected encoding; save it as CSV or JSON lines in UTF-8, ` +
+        'or name its encoding, as in --encoding windows-1252. For a backup, use "keymesh restore"'
+    )
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -1,10 +1,5 @@
 import { Compile, type XStatic } from 'typebox/schema'
-import { utf8Text } from '../../base/protocol/bytes.ts'
-import {
-  findEncodingError,
-  findJsonError,
-  stripByteOrderMark
-} from '../../base/protocol/json-syntax.ts'
+import { findJsonError } from '../../base/protocol/json-syntax.ts'
 import { BadRequest, quote } from './bad-request.ts'
 
 /** Limits every JSON body except that of a transaction. */
@@ -14,6 +9,7 @@ export const JSON_BYTES_MAX = 64 * 1024
  * valid transaction needs fewer than half of this.
  */
 const DELIMITERS_MAX = 65_536
+const UTF_8 = new TextDecoder('utf-8', { fatal: true })
 
 /** The fields that this file uses from a TypeBox validation error. */
 interface ValidationError {
@@ -61,18 +57,25 @@ function parseJson(body: Uint8Array): unknown {
       'too_large'
     )
   }
-  const text = utf8Text(body)
-  if (text === undefined) throw invalidBody(findEncodingError(body))
-  const json = stripByteOrderMark(text)
+  const json = decode(body)
   let value: unknown
   try {
     value = JSON.parse(json)
   } catch {
-    throw invalidBody(findEncodingError(body) ?? findJsonError(json))
+    throw invalidBody(findJsonError(json))
   }
   // Reject duplicate fields: `JSON.parse` keeps only the last, which could drop a condition.
   if (countFields(value) !== fields) throw invalidBody(findJsonError(json))
   return value
+}
+
+/** Drops a byte order mark, as RFC 8259, section 8.1 allows. */
+function decode(body: Uint8Array): string {
+  try {
+    return UTF_8.decode(body)
+  } catch {
+    throw invalidBody('is not UTF-8')
+  }
 }
 
 const invalidBody = (problem = 'is not JSON'): BadRequest => new BadRequest(`the body ${problem}`)

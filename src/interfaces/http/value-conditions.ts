@@ -1,5 +1,4 @@
 import { utf8Text } from '../../base/protocol/bytes.ts'
-import { stripByteOrderMark } from '../../base/protocol/json-syntax.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
 import { isSameData } from '../../client/codecs/same-data.ts'
 
@@ -22,7 +21,7 @@ export function isSameJsonOrText({ value }: Pick<ReadRecord, 'value'>, other: Ui
 }
 
 function contentOf(text: string): unknown {
-  const json = stripByteOrderMark(text)
+  const json = text.replace(/^\ufeff/, '')
   try {
     const value: unknown = JSON.parse(json, MAY_BE_ROUNDED.test(json) ? keepDigits : undefined)
     // The text `1.10` may be a version, which is not `1.1`.

@@ -64,17 +64,9 @@ test('UTF-8 is read, with or without a byte order mark', () => {
   expect(decodeTextFile(new Uint8Array(0), 'x')).toBe('')
 })
 
-test('other encodings are rejected with the position of the first bad byte', () => {
-  const latin1 = Buffer.from(`{\r\n${TEXT.slice(1)}`, 'latin1')
-  expect(() => decodeTextFile(latin1, 'config')).toThrow(
-    'config is not UTF-8 (byte 0xe9 at line 2, column 13); save it as UTF-8'
-  )
-  for (const mark of ['', '\ufeff']) {
-    const utf16 = Buffer.from(mark + TEXT, 'utf16le')
-    for (const file of [utf16, Buffer.from(utf16).swap16()]) {
-      expect(() => decodeTextFile(file, 'config')).toThrow('config is UTF-16; save it as UTF-8')
-    }
-  }
+test('other encodings are rejected', () => {
+  for (const file of [Buffer.from(TEXT, 'latin1'), Buffer.from(`\ufeff${TEXT}`, 'utf16le')])
+    expect(() => decodeTextFile(file, 'config')).toThrow('config is not UTF-8; save it as UTF-8')
 })
 
 test.each([

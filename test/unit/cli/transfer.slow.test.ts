@@ -73,6 +73,14 @@ test.each([
 test('another encoding is read if it is named', async () => {
   const content = Buffer.from('key;value\né;5 \x80', 'latin1')
   expect(await read(content, { encoding: 'windows-1252' })).toEqual(['é=5 €'])
+  await expect(read(content)).rejects.toThrow('as in --encoding windows-1252')
+})
+
+test('a character may span two chunks, but the file must not end within one', async () => {
+  const value = '€'.repeat(200_000)
+  const content = Buffer.from(`key,value\na,${value}`)
+  expect(await read(content)).toEqual([`a=${value}`])
+  await expect(read(content.subarray(0, -1))).rejects.toThrow('is not text')
 })
 
 test('a missing quote or brace does not hide the following lines', async () => {
@@ -177,7 +185,6 @@ test('whole rows keep all digits and leading zeros', async () => {
 test.each([
   ['key,value\r\na,"1\r\n2"\r\n\r\nb,1,2', /^5: column 3 has no name/],
   ['key,value\na,1\nb,"2\nc,3', /^3: a quote is not closed/],
-  [Buffer.from('key,value\na,é', 'latin1'), /^2: the text is not UTF-8/],
   ['id,name\n1,Ada', /^1: the header "id,name" has no column "key".*--key/],
   ['a,1', /^1: the header "a,1" has no column/],
   ['a,1\nkey,value\nb,2', /^1: the header "a,1" has no column/],

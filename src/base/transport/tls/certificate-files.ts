@@ -38,7 +38,7 @@ export async function readPem({ cert, key, clientCa }: TlsFiles): Promise<Pem> {
   }
 }
 
-/** Accepts UTF-8, and the UTF-16 that PowerShell writes. Rejects with InvalidCertificate. */
+/** Rejects with InvalidCertificate. */
 export async function readPemFile(option: string, file: string): Promise<string> {
   try {
     const stats = await stat(file)
@@ -46,8 +46,7 @@ export async function readPemFile(option: string, file: string): Promise<string>
     if (stats.size > FILE_BYTES_MAX) {
       throw new Error(`it has ${stats.size} bytes; the maximum is ${FILE_BYTES_MAX}`)
     }
-    const bytes = await readFile(file)
-    return new TextDecoder(bytes[0] === 0xff ? 'utf-16le' : 'utf-8').decode(bytes)
+    return new TextDecoder('utf-8', { fatal: true }).decode(await readFile(file))
   } catch (cause) {
     const message = `${option}: cannot read ${file}: ${errorMessage(cause)}`
     throw new InvalidCertificate(message, { cause })

@@ -39,15 +39,12 @@ test.each([
   expect(() => increment(utf8(text))).toThrow(new BadRequest(line))
 })
 
-test('a byte order mark is accepted and other encodings are diagnosed', () => {
+test('a byte order mark is accepted and other encodings are refused', () => {
   expect(increment(utf8('\ufeff{"by":5}'))).toEqual({ by: 5 })
   const utf16 = Buffer.from('\ufeff{"by":5}', 'utf16le')
-  expect(() => increment(utf16)).toThrow('the body is UTF-16')
-  expect(() => increment(utf16.subarray(2))).toThrow('the body is UTF-16')
-  expect(() => increment(gzipSync('{"by":5}'))).toThrow('the body is compressed with gzip')
-  expect(() => increment(Buffer.from('{"b\xff":5}', 'latin1'))).toThrow(
-    'the body is not UTF-8 (byte 0xff at line 1, column 4)'
-  )
+  for (const body of [utf16, gzipSync('{"by":5}'), Buffer.from('{"b\xff":5}', 'latin1')])
+    expect(() => increment(body)).toThrow('the body is not UTF-8')
+  expect(() => increment(utf16.subarray(2))).toThrow('the body is not JSON')
 })
 
 test('errors name the field and its path', () => {
