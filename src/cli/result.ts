@@ -1,5 +1,6 @@
 import { DiskFault } from '../base/platform/disk.ts'
 import { KeyMeshError, OutOfBoundsError } from '../base/protocol/errors.ts'
+import { withoutSecrets } from '../base/protocol/redaction.ts'
 import { InvalidOptions } from '../node/options.ts'
 import type { ConnectionSettings } from './client-settings.ts'
 import type { SettingValues } from './settings.ts'
@@ -56,19 +57,19 @@ export interface Invocation {
 /** Returns undefined for an unexpected error, which indicates a bug. */
 export function toCommandFailure(error: unknown): CommandFailure | undefined {
   if (error instanceof InvalidOptions) {
-    // Redact tokens: usage errors quote their input, which may be a misplaced token.
-    const message = error.message.replace(/km1_[\w-]{40,}/g, 'km1_…')
+    const message = withoutSecrets(error.message)
     const code = 'invalid_argument'
     const json = { error: { code, message, outcome: 'not_applied', retryable: false } }
     return { exitCode: EXIT.usage, message, json }
   }
   if (error instanceof DiskFault) {
-    const { message } = error
+    const message = withoutSecrets(error.message)
     const json = { error: { code: 'internal', message, outcome: 'not_applied', retryable: false } }
     return { exitCode: EXIT.fault, message, json }
   }
   if (!(error instanceof KeyMeshError)) return undefined
-  const { code, message, outcome, retryable } = error
+  const { code, outcome, retryable } = error
+  const message = withoutSecrets(error.message)
   const revision = 'revision' in error ? { revision: error.revision } : {}
   const id = 'id' in error ? { id: error.id } : {}
   const counter =

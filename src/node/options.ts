@@ -1,6 +1,11 @@
 import type { Logger } from '../base/platform/logger.ts'
 import { REPLICAS_MAX, TIMEOUT_MS_MAX } from '../base/protocol/limits.ts'
-import { type ClusterKeys, multiaddrOf, parseClusterKeys } from '../base/transport/transport.ts'
+import {
+  beginsWithClusterKey,
+  type ClusterKeys,
+  multiaddrOf,
+  parseClusterKeys
+} from '../base/transport/transport.ts'
 import type { AuditSettings } from '../core/auth/audit-log.ts'
 import { REMOTE_LISTEN_MS } from '../core/mesh/membership/formation.ts'
 import { NODE_DEFAULTS, NODE_LIMITS } from '../core/runtime/limits.ts'
@@ -212,6 +217,7 @@ export class InvalidOptions extends Error {
 /** Validates the options and fills in the defaults. Throws InvalidOptions. */
 export function checkOptions(options: NodeOptions): CheckedOptions {
   checkNames(options)
+  checkNoMisplacedKey(options)
   if (typeof options.data !== 'string' || options.data === '')
     refuse('data: must be the path of a directory')
   const keys = checkClusterKeys(options.clusterKey)
@@ -270,6 +276,14 @@ function checkNames(options: NodeOptions): void {
   if (!isOptionalBoolean(insecure)) refuse('insecure: must be true or false')
   if (!isOptionalBoolean(bootstrap) && bootstrap !== 'auto')
     refuse("bootstrap: must be true, false or 'auto'")
+}
+
+/** A node quotes its other options in errors, logs them, and publishes its zone and addresses. */
+function checkNoMisplacedKey({ clusterKey, httpToken, s3MasterKey, ...others }: NodeOptions): void {
+  for (const [name, value] of Object.entries(others)) {
+    if ([value].flat().some((item) => typeof item === 'string' && beginsWithClusterKey(item)))
+      refuse(`${name}: the value looks like a cluster key, which belongs only in its own setting`)
+  }
 }
 
 /** Returns the origin as browsers send it. */

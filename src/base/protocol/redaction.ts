@@ -8,6 +8,14 @@ const USER_DATA = /"(?:[^"\\\n]|\\.)*"?|\b0x[0-9a-f]+/g
 /** For the message of an error that a request has caused. */
 export const withoutUserData = (message: string): string => message.replace(USER_DATA, '"…"')
 
+/** A cluster key has 64 hex digits, but may be cut off. Six remain, as of an abbreviated hash. */
+const CLUSTER_KEY = /(?<![0-9a-f]|0x)([0-9a-f]{6})[0-9a-f]{42,}/gi
+const TOKEN = /km1_[\w-]{40,}/g
+
+/** For a message that quotes its input, which may be a misplaced cluster key or token. */
+export const withoutSecrets = (message: string): string =>
+  message.replace(TOKEN, 'km1_…').replace(CLUSTER_KEY, '$1…')
+
 const hashOf = (key: Uint8Array): string => hash64(key).toString(16).padStart(16, '0')
 
 /** Log fields that identify a key by its hash. */

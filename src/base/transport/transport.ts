@@ -188,6 +188,9 @@ export function parseClusterKeys(input: unknown): ClusterKeys | undefined {
   return { clusterKey: keys[0], oldClusterKey: keys[1] }
 }
 
+/** Also true for two keys, or a key with a port. No host name has such a long label. */
+export const beginsWithClusterKey = (text: string): boolean => /^\s*[0-9a-f]{64}\b/i.test(text)
+
 /** A key is 32 bytes or 64 hex digits. */
 function parseClusterKey(key: unknown): Uint8Array | undefined {
   const pairs = typeof key === 'string' && /^\s*[0-9a-f]{64}\s*$/i.test(key) && key.match(/\w\w/g)

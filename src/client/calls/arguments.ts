@@ -10,6 +10,7 @@ import {
 } from '../../base/protocol/limits.ts'
 import { losslessBytes } from '../../base/protocol/lossless-text.ts'
 import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
+import { withoutSecrets } from '../../base/protocol/redaction.ts'
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { Consistency, Fence } from '../api/api.ts'
 import type { Bounds, Codec, Key } from '../api/key-api.ts'
@@ -245,7 +246,7 @@ export function checkInteger(
 
 /** Quotes strings, so that a message distinguishes "5" from 5. */
 export function describeArgument(value: unknown): string {
-  return typeof value === 'string' ? JSON.stringify(value) : describeValue(value)
+  return typeof value === 'string' ? JSON.stringify(withoutSecrets(value)) : describeValue(value)
 }
 
 export function resolveRange(prefix: Uint8Array, range: Bounds): KeyRange {

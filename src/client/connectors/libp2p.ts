@@ -7,6 +7,7 @@ import { checkNodeVersion } from '../../base/protocol/node-version.ts'
 import { openLibp2p } from '../../base/transport/mesh/libp2p.ts'
 import { isDialable, verifySignature } from '../../base/transport/mesh/libp2p-host.ts'
 import {
+  beginsWithClusterKey,
   type ClusterKeys,
   multiaddrOf,
   parseClusterKeys,
@@ -60,6 +61,8 @@ export function libp2pConnector({ seeds: given, token, clusterKey }: ConnectorOp
 }
 
 function checkSeed(address: string): string {
+  if (beginsWithClusterKey(address))
+    throw invalid('seeds: a seed looks like a cluster key; pass the key as clusterKey')
   const seed = multiaddrOf(address)
   if (!/\s/.test(seed) && isDialable(seed)) return seed
   const example = `use HOST:PORT or a multiaddr such as ${SEED_DEFAULT}`
