@@ -20,16 +20,8 @@ import { type FieldExpiries, scanPages, writesOf } from './source-values.ts'
 import { writeValue } from './value-writer.ts'
 
 const KEYS_IN_FLIGHT_MAX = 64
-
-/**
- * Warnings about data that is not imported. Each applies if its pattern matches the source's INFO
- * output.
- */
-const WARNINGS: readonly (readonly [RegExp, string])[] = [
-  [/^cluster_enabled:1/m, 'is part of a Redis Cluster; import from each of its primaries'],
-  [/^db(1[6-9]|[2-9]\d|\d{3,}):/m, 'has keys in databases above 15; these keys are not imported'],
-  [/^number_of_libraries:[1-9]/m, 'has function libraries; load them again with FUNCTION LOAD']
-]
+/** Redis has 16 by default. The limit matters only for a proxy that accepts any SELECT. */
+const SOURCE_DATABASES_MAX = 1_024
 
 /** `keymesh import [--from] URL` */
 export async function importRedis(invocation: Invocation): Promise<CommandResult> {
@@ -49,8 +41,7 @@ export async function importRedis(invocation: Invocation): Promise<CommandResult
   try {
     await source.logIn(address.credentials)
     const info = await readInfo(source)
-    for (const [sign, text] of WARNINGS) if (sign.test(info)) printMessage(`${source.name} ${text}`)
-    if (dryRun) return await new Importer(invocation, source, undefined).run(address.database)
+    if (dryRun) return await new Importer(invocation, source, undefined).run(address.database, info)
     return await withRouter(connection, signal, (router) => {
       // Refuse to import a cluster into itself: a large key would be deleted before all of it has
       // been read.
@@ -60,7 +51,7 @@ export async function importRedis(invocation: Invocation): Promise<CommandResult
             'from'
         )
       }
-      return new Importer(invocation, source, new RemoteRedis(router)).run(address.database)
+      return new Importer(invocation, source, new RemoteRedis(router)).run(address.database, info)
     })
   } catch (error) {
     if (!(error instanceof ReplyError)) throw error
@@ -77,7 +68,7 @@ async function readInfo(source: SourceConnection): Promise<string> {
   } catch (error) {
     const isForbidden = error instanceof ReplyError && error.code === 'NOPERM'
     if (!isForbidden && !isUnsupportedCommand(error)) throw error
-    printMessage(`${source.name} refuses INFO, so the import cannot check for data that it skips`)
+    printMessage(`${source.name} refuses INFO, so the import cannot check for functions or shards`)
     return ''
   }
 }
@@ -92,6 +83,7 @@ class Importer {
   readonly #expiries: FieldExpiries = { isSupported: true, count: 0 }
   #keys = 0
   #failed = 0
+  #isComplete = true
 
   constructor(invocation: Invocation, source: SourceConnection, target: RemoteRedis | undefined) {
     this.#invocation = invocation
@@ -103,7 +95,15 @@ class Importer {
     this.#toPrefix = toByteString(parseKeyPart('--to-prefix', toPrefix, false))
   }
 
-  async run(onlyDatabase: number | undefined): Promise<CommandResult> {
+  async run(onlyDatabase: number | undefined, info: string): Promise<CommandResult> {
+    if (/^cluster_enabled:1/m.test(info))
+      this.#leaveOut('the other shards of its Redis Cluster; import from each primary')
+    if (
+      onlyDatabase === undefined &&
+      this.#prefix === '' &&
+      /^number_of_libraries:[1-9]/m.test(info)
+    )
+      this.#leaveOut('its function libraries; load them again with FUNCTION LOAD')
     const dryRun = this.#target === undefined
     const { isQuiet } = this.#invocation.connection
     await withProgress({ label: dryRun ? 'checking' : 'importing', isQuiet }, async (progress) => {
@@ -111,8 +111,10 @@ class Importer {
       if (first > 0) await this.#source.call('select', first)
       await this.#copyDatabase(first, progress)
       if (onlyDatabase !== undefined) return
-      for (let next = 1; next < DATABASES && (await this.#select(next)); next++) {
-        await this.#copyDatabase(next, progress)
+      for (let next = 1; next < SOURCE_DATABASES_MAX && (await this.#select(next)); next++) {
+        if (next < DATABASES) await this.#copyDatabase(next, progress)
+        else if ((await this.#source.call('dbsize')) !== '0')
+          this.#leaveOut(`its database ${next}, because the last one here is ${DATABASES - 1}`)
       }
     })
     const [keys, failed] = [this.#keys, this.#failed]
@@ -125,8 +127,13 @@ class Importer {
     return {
       json: () => ({ keys, failed, dryRun }),
       plain: () => `${dryRun ? 'would import' : 'imported'} ${formatCount(keys, 'key')}${rest}`,
-      exitCode: failed === 0 ? EXIT.done : EXIT.no
+      exitCode: failed === 0 && this.#isComplete ? EXIT.done : EXIT.no
     }
+  }
+
+  #leaveOut(what: string): void {
+    this.#isComplete = false
+    printMessage(`the import from ${this.#source.name} leaves out ${what}`)
   }
 
   /** Returns false if the server has no such database. */

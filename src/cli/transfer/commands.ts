@@ -13,7 +13,8 @@ export const TRANSFER_COMMANDS: readonly CliCommand[] = [
     args: [['[FILE]', 'the file to write (default: standard output)']],
     summary: 'write keys as JSON lines or CSV',
     description: `Writes keys, values and expiry times in a form that you can read, edit and
-import. It shows all keys at one moment, and omits leased keys.`,
+import. It shows all keys at one moment, and omits leased keys. Exits with 1 if
+it has to leave out other data.`,
     flags: [
       anyText('prefix', 'P', 'export only keys that begin with P'),
       format('output format (default jsonl, unless FILE ends in .csv)'),
@@ -31,7 +32,8 @@ import. It shows all keys at one moment, and omits leased keys.`,
     summary: 'read keys from JSON lines, CSV or Redis',
     description: `Checks every line, then writes the keys over those in the cluster. If a line is
 invalid, nothing is written. An interrupted import can be run again. With --from
-redis://HOST:PORT, copies the keys of a Redis server with their types and TTLs.`,
+redis://HOST:PORT, copies the keys of a Redis server with their types and TTLs.
+Exits with 1 if it has to leave something out, such as a repeated key.`,
     flags: [
       setting('from', 'URL', 'import from a Redis server instead of a file'),
       setting('key', 'FIELD', 'use this field as the key, and store the whole row as JSON'),

@@ -1,5 +1,6 @@
 import { pipeline, Readable } from 'node:stream'
 import { CsvError, parse } from 'csv-parse'
+import { InvalidOptions } from '../../node/options.ts'
 import {
   type Format,
   type Input,
@@ -24,7 +25,14 @@ const DELIMITERS = [',', ';', '\t', '|']
  * Matches a cell that a spreadsheet would run as a formula, even after leading apostrophes. An
  * export escapes such a cell with one more apostrophe.
  */
-const FORMULA = /^(?!-?[\d.]+$)'*[=+\-@\t\r]/
+const FORMULA = /^'*[=+\-@\t\r]/
+const NEGATIVE_NUMBER = /^-[\d.]+$/
+/**
+ * Matches a formula within a cell. A spreadsheet that expects another delimiter ignores the quotes,
+ * and begins a cell after that delimiter or a line break. Some also trim cells, or accept the
+ * full-width signs.
+ */
+const INNER_FORMULA = /(?:^ |[;|\t\r\n])[ "]*[=+\-@]|(?:^|[;|\t\r\n])[ "]*[＝＋－＠]/
 
 const CSV_PROBLEMS: Readonly<Record<string, string>> = {
   CSV_QUOTE_NOT_CLOSED: OPEN_QUOTE,
@@ -37,11 +45,32 @@ interface Header {
 }
 
 function writeRow(fields: Fields): string {
+  if (INNER_FORMULA.test(fields.contentEncoding ?? '')) {
+    throw new InvalidOptions(
+      `the content encoding of the key ${quote(fields.key ?? fields.keyBase64 ?? '')} would be a ` +
+        'formula in a spreadsheet; export it with --format jsonl'
+    )
+  }
+  const safe = {
+    ...fields,
+    ...encodedIfFormula(fields, 'key'),
+    ...encodedIfFormula(fields, 'value')
+  }
   const cells = EXPORTED_FIELDS.map((name) => {
-    const cell = (fields[name] ?? '').replace(FORMULA, "'$&")
+    const text = safe[name] ?? ''
+    // Not so a key: with another delimiter, the rest of the row would continue its number.
+    const cell =
+      name === 'value' && NEGATIVE_NUMBER.test(text) ? text : text.replace(FORMULA, "'$&")
     return /[",;\t\r\n]|^\s|\s$/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell
   })
   return `${cells.join()}\n`
+}
+
+/** An apostrophe within the text would not do: an import could not tell it from the user's own. */
+function encodedIfFormula(fields: Fields, name: 'key' | 'value'): Fields {
+  const text = fields[name] ?? ''
+  if (!INNER_FORMULA.test(text)) return {}
+  return { [name]: undefined, [`${name}Base64`]: Buffer.from(text).toString('base64') }
 }
 
 /**

@@ -9,6 +9,8 @@ export const LINE_END = /\r\n|\n|\r/
 
 export interface Line {
   readonly number: number
+  /** JSON tells strings from other values, whereas all cells of CSV are text. */
+  readonly isJson?: true
   /** Throws InvalidRecord. */
   parse(): Row
 }

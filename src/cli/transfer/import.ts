@@ -1,7 +1,9 @@
 import { concatBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { losslessText } from '../../base/protocol/lossless-text.ts'
 import { loadHash } from '../../base/protocol/partitioning.ts'
 import { backendOf } from '../../client/keymesh.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
+import { redisKeyOf } from '../../client/redis/key-layout.ts'
 import { RemoteRedis } from '../../client/redis/remote-call.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { RedisPlacements } from '../../layers/loading/redis-placements.ts'
@@ -13,6 +15,8 @@ import { parseKeyPart } from '../input.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
 import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import type { Line } from './format.ts'
+import { isEmbedded } from './json.ts'
 import { MisreadText } from './misread-text.ts'
 import {
   checkSize,
@@ -31,6 +35,9 @@ import { ImportedStores } from './stores.ts'
 
 const PROBLEMS_SHOWN_MAX = 10
 const LINES_PER_PROBLEM_MAX = 5
+/** The labels that spreadsheets give to a row of sums, in their most common languages. */
+const TOTAL =
+  /^\s*((grand |sub)?(total[es]*|totaal|sum|summe|somme|suma)( g[eé]n[eé]rale?)?|gesamt\w*|итого|[合总総]計|[合总]计)\s*:?\s*$/i
 
 /** Checks the whole input, and writes it only if every line is valid. */
 export async function importFile(
@@ -44,21 +51,9 @@ export async function importFile(
   await using source = await Source.open(file, signal)
   const reader = new RecordReader(source, invocation)
   await withProgress({ label: 'checking', isQuiet }, (progress) => reader.check(progress))
-  for (const name of reader.ignoredFields) {
-    printMessage(
-      `the field ${quote(name)} is ignored; to store whole rows, name the key field with --key ` +
-        'FIELD'
-    )
-  }
-  const misread = reader.misread.warning()
-  if (misread !== undefined) printMessage(misread)
+  const omissions = reader.omissions()
+  for (const message of [...omissions, ...reader.warnings()]) printMessage(message)
   const { replaced } = reader
-  if (replaced > 0) {
-    printMessage(
-      `${formatCount(replaced, 'line')} with the same key as an earlier one; only the last line ` +
-        'of a key is kept'
-    )
-  }
   const failed = dryRun
     ? 0
     : await connect(connection, signal, (router) => write(reader, router, invocation))
@@ -79,7 +74,7 @@ export async function importFile(
       ...(failed > 0 && { skipped: failed })
     }),
     plain: () => facts.join('; '),
-    exitCode: failed > 0 ? EXIT.no : EXIT.done
+    exitCode: failed + omissions.length > 0 ? EXIT.no : EXIT.done
   }
 }
 
@@ -122,8 +117,12 @@ class RecordReader {
   replaced = 0
   readonly placements = new RedisPlacements()
   readonly stores = new ImportedStores()
-  readonly misread = new MisreadText()
-  readonly ignoredFields = new Set<string>()
+  readonly #misread = new MisreadText()
+  readonly #ignoredFields = new Set<string>()
+  /** The first keys that are on several lines. */
+  readonly #repeatedKeys = new Set<string>()
+  /** The last selected row. */
+  #last: { readonly line: number; readonly row: Row } | undefined
   /**
    * The position of the last value of each repeated key that has a line with an expiry. Its earlier
    * values must be left out, because an expired line does not overwrite them.
@@ -154,18 +153,16 @@ class RecordReader {
     })
     await loadHash()
     const repeated = new RepeatedKeys()
-    let hasExpiry = false
     for await (const record of records) {
       if (!record.appends) repeated.add(record.key)
-      hasExpiry ||= record.expiresAt !== undefined
       if (record.isExpired) continue
       this.placements.add(record)
       this.stores.add(record)
-      if (record.redis === undefined) this.misread.add(record)
+      if (record.redis === undefined) this.#misread.add(record)
     }
     this.replaced = repeated.count()
     if (refused === 0) {
-      if (hasExpiry && this.replaced > 0) await this.#findLastPositions(repeated, progress)
+      if (this.replaced > 0) await this.#findRepeated(repeated, progress)
       return
     }
     const list = [...problems]
@@ -173,6 +170,33 @@ class RecordReader {
       .join('. ')
     const summary = `${this.#source.name} has ${formatCount(refused, 'invalid line')}`
     throw new InvalidOptions(`${summary}, so nothing was written. ${list}`)
+  }
+
+  /** What the import leaves out. Call after `check`. */
+  omissions(): readonly string[] {
+    const fields = [...this.#ignoredFields].map(
+      (name) =>
+        `the field ${quote(name)} is left out; to store whole rows, name the key field with ` +
+        '--key FIELD'
+    )
+    if (this.replaced === 0) return fields
+    const keys = [...this.#repeatedKeys].map(quote).join(', ')
+    return [
+      ...fields,
+      `left out ${formatCount(this.replaced, 'line')}, because only the last line of a key is ` +
+        `kept. The repeated keys include ${keys}`
+    ]
+  }
+
+  /** What the import may have misunderstood. Call after `check`. */
+  warnings(): readonly string[] {
+    const { line, row = {} } = this.#last ?? {}
+    const label = Object.values(row).find((cell) => cell !== '')
+    const total =
+      typeof label === 'string' && TOTAL.test(label)
+        ? `the last row, ${quote(label)} on line ${line}, looks like a total, but is imported as data`
+        : undefined
+    return [this.#misread.warning(), total].filter((warning) => warning !== undefined)
   }
 
   /** Yields the records to write. */
@@ -185,10 +209,11 @@ class RecordReader {
     }
   }
 
-  async #findLastPositions(repeated: RepeatedKeys, progress: Progress): Promise<void> {
+  async #findRepeated(repeated: RepeatedKeys, progress: Progress): Promise<void> {
     const expiredKeys = new Set<string>()
     for await (const { key, appends, expiresAt, isExpired } of this.#read(progress)) {
       if (appends || !repeated.mayRepeat(key)) continue
+      if (this.#repeatedKeys.size < PROBLEMS_SHOWN_MAX) this.#repeatedKeys.add(losslessText(key))
       const name = toByteString(key)
       if (expiresAt !== undefined || this.#lastPositions.has(name))
         this.#lastPositions.set(name, this.lines)
@@ -210,9 +235,11 @@ class RecordReader {
       progress.fraction = this.#source.fraction
       try {
         const row = line.parse()
+        const record = this.#select(recordOf(row, keyField, Date.now()), line)
+        if (record === undefined) continue
         if (keyField === undefined) this.#findIgnored(row)
-        const record = this.#select(recordOf(row, keyField, Date.now()), line.number)
-        if (record !== undefined) yield record
+        this.#last = { line: line.number, row }
+        yield record
       } catch (error) {
         if (!(error instanceof InvalidRecord)) throw error
         onInvalid(line.number, error.message)
@@ -221,13 +248,13 @@ class RecordReader {
   }
 
   #findIgnored(row: Row): void {
-    for (const name of Object.keys(row)) {
-      if (this.ignoredFields.size < PROBLEMS_SHOWN_MAX && !isKnownField(name))
-        this.ignoredFields.add(name)
+    for (const [name, cell] of Object.entries(row)) {
+      if (isKnownField(name) || cell === '' || cell === null) continue
+      if (this.#ignoredFields.size < PROBLEMS_SHOWN_MAX) this.#ignoredFields.add(name)
     }
   }
 
-  #select(record: KeyRecord, line: number): SelectedRecord | undefined {
+  #select(record: KeyRecord, { number: line, isJson }: Line): SelectedRecord | undefined {
     const { key, expiresAt = Number.POSITIVE_INFINITY } = record
     const { length } = this.#prefix
     if (!equalBytes(key.subarray(0, length), this.#prefix)) return undefined
@@ -240,8 +267,12 @@ class RecordReader {
     checkSize('key', moved.key)
     const redis = redisWritesOf(moved)
     if (redis !== undefined) return { ...moved, redis, isExpired: false }
-    const isString = record.text !== undefined && this.#invocation.values.get('strings') === true
-    const value = checkSize('value', isString ? utf8(JSON.stringify(record.text)) : record.value)
+    const { text } = record
+    // No export has such a string. Redis has no types, so its clients expect the bare text.
+    const isTyped = isJson && isEmbedded(text ?? '') && !redisKeyOf(toByteString(moved.key))
+    const isString =
+      isTyped || (text !== undefined && this.#invocation.values.get('strings') === true)
+    const value = checkSize('value', isString ? utf8(JSON.stringify(text)) : record.value)
     return { ...moved, value, redis, isExpired: false }
   }
 

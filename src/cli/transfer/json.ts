@@ -6,6 +6,8 @@ import { type Fields, quote, type Row, refuse } from './record.ts'
 /** Writes one object per line. Also reads indented objects, and an array of objects. */
 export const JSON_LINES: Format = { header: '', write: writeLine, read: readObjects }
 
+/** Matches the start of any JSON value but a string. Most text is no JSON, and parsing is slow. */
+export const MAY_BE_JSON = /^\s*([-\d[{]|true|false|null)/
 const COMMENT = /^(#|\/\/)/
 
 /** The first line that is neither empty nor a comment. */
@@ -21,24 +23,18 @@ export function parseExactly(text: string): unknown {
 }
 
 function writeLine(fields: Fields): string {
-  const value = fields.value && { value: embedded(fields.value) }
+  const value = fields.value && isEmbedded(fields.value) && { value: parseExactly(fields.value) }
   return `${JSON.stringify({ ...fields, ...value, append: fields.append && true })}\n`
 }
 
 /**
- * Returns `text` parsed as JSON if an import would restore the same bytes, and otherwise `text`
- * itself.
+ * Whether an export writes the stored `text` as a JSON value instead of a string. It does if that
+ * is no string itself, and an import would restore the same bytes.
  */
-function embedded(text: string): unknown {
-  if (text.startsWith('"') || findJsonError(text) !== undefined) return text
-  try {
-    const value = parseExactly(text)
-    return JSON.stringify(value) === text ? value : text
-  } catch {
-    // The value is nested too deeply for the stack.
-    return text
-  }
-}
+export const isEmbedded = (text: string): boolean =>
+  MAY_BE_JSON.test(text) &&
+  findJsonError(text) === undefined &&
+  JSON.stringify(parseExactly(text)) === text
 
 async function* readObjects({ chunks }: Input): AsyncIterable<Line> {
   const splitter = new ObjectSplitter()
@@ -135,7 +131,7 @@ class ObjectSplitter {
     this.#depth = 0
     if (COMMENT.test(text)) return []
     if (!text.startsWith('{')) this.#isInArray &&= !text.trimEnd().endsWith(']')
-    return [{ number: this.#firstLine, parse: () => parseObject(text) }]
+    return [{ number: this.#firstLine, isJson: true, parse: () => parseObject(text) }]
   }
 }
 

@@ -2,14 +2,16 @@ import { isError } from '../../base/platform/errors.ts'
 import { losslessText } from '../../base/protocol/lossless-text.ts'
 import { jsonOrText } from '../../client/codecs/codecs.ts'
 import { formatCount } from '../progress.ts'
+import { MAY_BE_JSON } from './json.ts'
 import { type KeyRecord, quote } from './record.ts'
 
 const KEYS_SHOWN_MAX = 10
-/** Most text cannot be JSON, and a failed parse is slow. */
-const MAY_BE_JSON = /^\s*([-\d[{]|true|false|null)/
 const CLIENT_CODEC = jsonOrText()
 
-/** Finds text values, such as `1.10`, that the client would not read as strings. */
+/**
+ * Finds text that the client would not read as a string, but that may be meant as JSON: the CSV
+ * cell `1.10`, or a string that holds JSON with spaces, as an export writes it.
+ */
 export class MisreadText {
   #count = 0
   readonly #keys: string[] = []
@@ -24,7 +26,7 @@ export class MisreadText {
     const keys = this.#keys.join(', ') + (this.#count > KEYS_SHOWN_MAX ? ', …' : '')
     return (
       `the client will read ${formatCount(this.#count, 'text value')} as JSON, as it reads ` +
-      `"1.10" as the number 1.1: ${keys}. To store text as strings, import with --strings, ` +
+      `1.10 as the number 1.1: ${keys}. To store text as strings, import with --strings, ` +
       'unless the file is an export'
     )
   }

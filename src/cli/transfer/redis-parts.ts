@@ -14,9 +14,16 @@ import { PageSpool } from './page-spool.ts'
 /** A part is one line of an export, which an import must be able to hold. */
 const PART_BYTES_MAX = 8 * 1024 * 1024
 
+interface Reader {
+  readonly view: View
+  readonly map: Corrected | undefined
+  /** Called for a stream with consumer groups, which its parts lack. */
+  readonly onGroups: () => void
+}
+
 /** Like `RedisDatabase.pages`, but decodes the value here, from its rows at the view's moment. */
 export async function* redisParts(
-  { view, map }: { readonly view: View; readonly map: Corrected | undefined },
+  { view, map, onGroups }: Reader,
   entry: ScanEntry,
   key: RedisKey,
   signal: AbortSignal
@@ -24,11 +31,15 @@ export async function* redisParts(
   await using spool = new PageSpool()
   if (view.type === 'cut')
     for await (const pages of pagesOf(view.reader, entry, signal)) await spool.add(pages)
-  const engine = engineOf({
+  const value: DetachedValue = {
     head: { bytes: entry.value, expiresAtMs: entry.expiresAt, isEncoded: true },
     nowMs: view.type === 'cut' ? view.time : clusterTimeOf(map, Date.now()),
     page: (number) => spool.get(number)
-  })
+  }
+  // For any other type, the reply is an error.
+  const [groups] = readDetached(value, [['xinfo', 'groups', key.key]])
+  if (Array.isArray(groups) && groups.length > 0) onGroups()
+  const engine = engineOf(value)
   for (let cursor: string | undefined = FIRST_CURSOR; cursor !== undefined;) {
     const request: RedisKey & { cursor: string } = { ...key, cursor }
     const { value: part } = await toPromise<ValueOutcome>(signal, (done) => {

@@ -109,7 +109,13 @@ export class ImportedStores {
     const backup = await IndexedBackup.open(runs)
     const owners = await Promise.all(stores.map((store) => ownerIn(backup, store)))
     this.#isOwned = ownerTest(owners)
-    for (const store of stores) await warnOfLoneIndexes(backup, store)
+    for (const store of stores) {
+      if (!(await hasLoneIndexes(backup, store))) continue
+      onSkipped(
+        `the input has no rows for ${describeStore({ ...store, prefix: store.source })}, so its ` +
+          'index entries are left out; they are written together with their rows'
+      )
+    }
     this.#set = new StoreSet({ ...cluster, backup, deletesOthers: false, onSkipped }, stores)
     await this.#set.check()
   }
@@ -185,13 +191,9 @@ async function ownerIn(backup: IndexedBackup, store: LocatedStore): Promise<Loca
   return { ...store, layer: { ...layer, sections } }
 }
 
-async function warnOfLoneIndexes(backup: IndexedBackup, { layer, source }: LocatedStore) {
-  if (layer !== TABLES_LAYER || (await hasKeys(backup, `${source}r/`))) return
-  if (!(await hasKeys(backup, `${source}i/`))) return
-  printMessage(
-    `the input has no rows for ${describeStore({ prefix: source, layer })}, so its index entries ` +
-      'are left out; they are written together with their rows'
-  )
+async function hasLoneIndexes(backup: IndexedBackup, { layer, source }: LocatedStore) {
+  if (layer !== TABLES_LAYER || (await hasKeys(backup, `${source}r/`))) return false
+  return await hasKeys(backup, `${source}i/`)
 }
 
 async function hasKeys(backup: IndexedBackup, prefix: string): Promise<boolean> {

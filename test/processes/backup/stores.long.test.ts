@@ -117,7 +117,7 @@ test('an import keeps files and tables consistent', async () => {
   }
   expect(await keymesh(['files', 'get', 'dir/a', '--prefix', 'split/app/f/'])).toContain('aaaa')
   const indexOnly = ['import', file('all.jsonl'), '--prefix', 'app/t/i/']
-  expect(await keymesh(indexOnly)).toContain('its index entries are left out')
+  expect(await keymesh(indexOnly, 1)).toContain('its index entries are left out')
   await t.insert({ id: 2, email: 'new' })
   expect((await t.get({ email: 'old' }))?.id).toBe(1)
 })

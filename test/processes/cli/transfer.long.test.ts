@@ -12,7 +12,7 @@ test('import writes all lines or none, and export returns them', async () => {
   const keymesh = async (args: string[], stdin = '', code = 0): Promise<string> => {
     const run = await runCommand(args, { environment, stdin })
     expect(run.code, run.stderr).toBe(code)
-    return code === 0 ? run.stdout.toString() : run.stderr
+    return code < 2 ? run.stdout.toString() : run.stderr
   }
   const repeated = Array.from({ length: 3_000 }, (_, i) => ({ key: `r/${i % 700}`, value: i }))
   const lines = [
@@ -25,9 +25,9 @@ test('import writes all lines or none, and export returns them', async () => {
   const input = [...lines, ...repeated].map((line) => JSON.stringify(line)).join('\n')
 
   expect(await keymesh(['import'], `${input}\n{}`, 2)).toContain('Line 3006: the key is missing')
-  expect(await keymesh(['import', '--dry-run'], input)).toContain('would import 703 keys')
+  expect(await keymesh(['import', '--dry-run'], input, 1)).toContain('would import 703 keys')
   expect(await keymesh(['export'])).toBe('')
-  expect(await keymesh(['import'], input)).toBe(
+  expect(await keymesh(['import'], input, 1)).toBe(
     'imported 703 keys; dropped 2,301 duplicates; skipped 1 expired key\n'
   )
   expect(await keymesh(['get', 'r/0'])).toBe('2800')
@@ -50,7 +50,7 @@ test('import writes all lines or none, and export returns them', async () => {
   expect(piped.stderr).toContain('keymesh: omitted 1 leased key\n')
 })
 
-test('with --strings, the client reads the values of the file', async () => {
+test('the client reads the strings of a file as strings', async () => {
   await using sandbox = new NodeSandbox()
   const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
   const url = await node.ready(READY_MS_MAX)
@@ -63,8 +63,9 @@ test('with --strings, the client reads the values of the file', async () => {
   const values = ['1.10', 'null', '"quoted"', 'plain', '', 1.5, { a: '1' }]
   const rows = values.map((value, i) => ({ key: `s/${i}`, value }))
   await using kv = await connect({ seeds: environment.KEYMESH_SEED })
-  expect(await keymesh(['import'], JSON.stringify(rows))).toContain('"s/0", "s/1". ')
-  expect(await kv.get('s/0')).toBe(1.1)
+  await keymesh(['import'], JSON.stringify([...rows, { key: '{redis:0}n', value: '5' }]))
+  expect(await kv.getMany(rows.map(({ key }) => key))).toEqual(values.with(2, 'quoted'))
+  expect(await kv.redis(0).get('n')).toBe('5')
   expect(await keymesh(['import', '--strings'], JSON.stringify(rows))).not.toContain('s/0')
   expect(await kv.getMany(rows.map(({ key }) => key))).toEqual(values)
   await keymesh(['import', '--strings'], 'key,value\ns/csv,1.10\n')

@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { type AddressInfo, connect } from 'node:net'
+import { type AddressInfo, connect, createServer as createTcpServer } from 'node:net'
 import { createServer } from 'node:tls'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
@@ -60,7 +60,7 @@ test('an import copies all types, databases and TTLs, and can be repeated', asyn
   expect(await (await fetch(`${target.http}/v1/redis/3/elsewhere`)).json()).toEqual(['a'])
 })
 
-test('an import keeps the expiry times of hash fields, and an export warns', async () => {
+test('an import keeps the expiry times of hash fields, and an export names what it lacks', async () => {
   await source.redis.hset('f:login', 'code', 1, 'name', 2)
   await source.redis.call('HEXPIRE', 'f:login', 500, 'FIELDS', 1, 'code')
   const { stdout } = await importFrom(source.address, '--prefix', 'f:')
@@ -69,9 +69,17 @@ test('an import keeps the expiry times of hash fields, and an export warns', asy
     expect.closeTo(500, -2),
     -1
   ])
-  const { stderr } = await source.keymesh('export', '--prefix', '{redis:0}f:')
-  expect(stderr).toContain('without their expiry times')
-  await source.redis.del('f:login')
+  await source.redis.xgroup('CREATE', 'f:events', 'mailer', '$', 'MKSTREAM')
+  await source.redis.xadd('f:plain', '*', 'a', '1')
+  for (const [name, code, message] of [
+    ['login', 1, /left out the expiry times of the fields of .*f:login/],
+    ['events', 1, /left out the consumer groups of .*f:events/],
+    ['plain', 0, /^(?!.*left out)/s]
+  ] as const) {
+    const run = await source.keymesh('export', '--prefix', `{redis:0}f:${name}`)
+    expect(run).toMatchObject({ code, stderr: expect.stringMatching(message) })
+  }
+  await source.redis.del('f:login', 'f:events', 'f:plain')
 })
 
 test('a key that cannot be stored is reported, and the others are imported', async () => {
@@ -80,6 +88,28 @@ test('a key that cannot be stored is reported, and the others are imported', asy
   const run = await importFrom(source.address, '--prefix', 'p:', '--to-prefix', prefix)
   expect(run).toMatchObject({ code: 1, stdout: 'imported 1 key; 1 key failed\n' })
   expect(await target.redis.get(`${prefix}a`)).toBe('1')
+})
+
+test.each([
+  [{ 'select\r\n$2\r\n16': '+OK', dbsize: ':3' }, 'its database 16'],
+  [{ info: '+cluster_enabled:1' }, 'the other shards'],
+  [{ info: '+number_of_libraries:2' }, 'its function libraries']
+])('an import that leaves out a part of its source exits with 1: %#', async (replies, part) => {
+  await source.redis.flushall()
+  await using proxy = createTcpServer((client) => {
+    const upstream = connect(Number(source.address.split(':')[1]), '127.0.0.1')
+    upstream.pipe(client).on('data', (chunk) => {
+      const found = Object.entries(replies).find(([command]) => chunk.includes(`\n${command}\r`))
+      if (found === undefined) upstream.write(chunk)
+      else client.write(`${found[1]}\r\n`)
+    })
+    for (const event of ['error', 'close']) client.on(event, () => upstream.destroy())
+  })
+  await once(proxy.listen(0, '127.0.0.1'), 'listening')
+  expect(await importFrom(`127.0.0.1:${(proxy.address() as AddressInfo).port}`)).toMatchObject({
+    code: 1,
+    stderr: expect.stringContaining(`leaves out ${part}`)
+  })
 })
 
 test('a wrong source is refused without showing the password', async () => {

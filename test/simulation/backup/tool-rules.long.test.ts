@@ -192,7 +192,7 @@ const READ: Record<(typeof READERS)[number], (task: Task) => Promise<Cell>> = {
   },
   async export(task) {
     const { leased } = await withProgress({ label: '', isQuiet: true }, (progress) =>
-      exportFrom({ ...invocationOf(task), kv: rawOf(task.kv), progress })
+      exportFrom({ ...invocationOf(task), kv: rawOf(task.kv), progress, onOmitted: () => {} })
     )
     const rows = readFileSync(task.path, 'utf8')
       .trim()

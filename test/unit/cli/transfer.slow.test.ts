@@ -1,13 +1,14 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { parse } from 'csv-parse/sync'
 import * as fc from 'fast-check'
-import { afterAll, expect, test } from 'vitest'
+import { afterAll, expect, test, vi } from 'vitest'
+import { sinkFor } from '../../../src/cli/log-sink.ts'
 import type { Invocation } from '../../../src/cli/result.ts'
 import { CSV } from '../../../src/cli/transfer/csv.ts'
 import { importFile } from '../../../src/cli/transfer/import.ts'
-import { JSON_LINES } from '../../../src/cli/transfer/json.ts'
-import { MisreadText } from '../../../src/cli/transfer/misread-text.ts'
+import { isEmbedded, JSON_LINES } from '../../../src/cli/transfer/json.ts'
 import { fieldsOf, InvalidRecord, recordOf } from '../../../src/cli/transfer/record.ts'
 import { redisWritesOf } from '../../../src/cli/transfer/redis-values.ts'
 import { type ReadOptions, Source } from '../../../src/cli/transfer/source.ts'
@@ -38,7 +39,7 @@ async function read(content: string | Buffer, options: ReadOptions = {}, encodin
 const anyBytes = fc
   .oneof(
     fc.json(),
-    fc.string({ unit: fc.constantFrom(...'"\',;=-@1e. \t\r\n\ufeffàé'), minLength: 1 }),
+    fc.string({ unit: fc.constantFrom(...'"\',;|=+-@＝1e. \t\r\n\ufeffàé'), minLength: 1 }),
     fc.uint8Array({ minLength: 1 })
   )
   .map((value) => Buffer.from(value))
@@ -51,9 +52,51 @@ test.each(['jsonl', 'csv'] as const)('%s returns exactly the exported bytes', as
   expect(await read(header + lines.join(''), undefined, 'hex')).toEqual(expected)
 })
 
-test('a spreadsheet does not take an exported value for a formula', () => {
-  expect(CSV.write({ key: '-5', value: '=1+1' })).toMatch(/^-5,'=1\+1,/)
+test.each([',', ';', '\t', '|'])(
+  'no exported cell is a formula if split at %j',
+  async (delimiter) => {
+    const pairs = await fc.sample(fc.tuple(anyBytes, anyBytes), { seed: 1, numRuns: 1_000 })
+    const lines = pairs.map(([key, value]) => CSV.write(fieldsOf({ key, value, revision: 1 })))
+    // A spreadsheet may honour the quotes or not, depending on where it believes that a cell begins.
+    const cells = lines.flatMap((line) =>
+      delimiter === ','
+        ? parse(line).flat()
+        : line
+            .split(new RegExp(`[${delimiter}\r\n]`))
+            .map((cell, i) => (i ? cell.replace(/^"+/, '') : cell))
+    )
+    expect(cells.filter((cell) => /^ *[=+\-@＝]/.test(cell) && !/^-[\d.]+$/.test(cell))).toEqual([])
+  }
+)
+
+test('an export keeps harmless text and negative values readable', () => {
+  expect(CSV.write({ key: '-5', value: '=1+1' })).toMatch(/^'-5,'=1\+1,/)
+  expect(CSV.write({ key: 'a;b - c', value: '-5' })).toMatch(/^"a;b - c",-5,/)
+  expect(() => CSV.write({ key: 'a', contentEncoding: 'a|+1' })).toThrow('--format jsonl')
 })
+
+test('no export has a string that an import would store with quotes', async () => {
+  for (const value of await fc.sample(anyBytes, { seed: 1, numRuns: 1_000 })) {
+    const line = JSON.parse(JSON_LINES.write(fieldsOf({ key: value, value, revision: 1 })))
+    expect(typeof line.value === 'string' && isEmbedded(line.value)).toBe(false)
+  }
+})
+
+/** Runs `keymesh import --dry-run`. */
+async function check(content: string, flags: Readonly<Record<string, string>> = {}) {
+  const file = join(directory, 'checked')
+  writeFileSync(file, content)
+  const written: string[] = []
+  const sink = sinkFor(2)
+  using _ = vi.spyOn(sink, 'write').mockImplementation((line) => void written.push(line))
+  const { json, exitCode } = await importFile({
+    args: [file],
+    values: new Map(Object.entries({ ...flags, dryRun: true })),
+    connection: { isQuiet: true },
+    signal: new AbortController().signal
+  } as unknown as Invocation)
+  return { counts: json(), exitCode, messages: written.join('') }
+}
 
 test.each([
   ['a byte order mark and CRLF', '\ufeffkey,value\r\na,à\r\n'],
@@ -96,21 +139,35 @@ test('a row that is cut off is refused', async () => {
   expect(await read('key,value,ttl\r\na,1\r\nb,2\r\n')).toEqual(['a=1', 'b=2'])
 })
 
-test('a repeated key is counted once, and reported', async () => {
-  const file = join(directory, 'repeated.csv')
+test('a repeated key is counted once, named, and ends the import with 1', async () => {
   const lines = Array.from({ length: 1_502 }, (_, i) => `${i % 1_500},x\n`)
-  writeFileSync(file, `id,name\n${lines.join('')}`)
-  const result = await importFile({
-    args: [file],
-    values: new Map<string, unknown>([
-      ['key', 'id'],
-      ['dryRun', true]
-    ]),
-    connection: { isQuiet: true },
-    signal: new AbortController().signal
-  } as unknown as Invocation)
-  expect(result.json()).toEqual({ keys: 1_500, expired: 0, dryRun: true, duplicates: 2 })
+  expect(await check(`id,name\n${lines.join('')}`, { key: 'id' })).toEqual({
+    counts: { keys: 1_500, expired: 0, dryRun: true, duplicates: 2 },
+    exitCode: 1,
+    messages: expect.stringMatching(/left out 2 lines.* "0", "1"\n$/)
+  })
 })
+
+test('a field that is left out ends the import with 1, if a selected row fills it', async () => {
+  const content = 'key,value,note\na,x,\nb,y,urgent\n'
+  expect(await check(content)).toMatchObject({
+    exitCode: 1,
+    messages: expect.stringContaining('"note" is left out')
+  })
+  expect(await check(content, { prefix: 'a' })).toMatchObject({ exitCode: 0, messages: '' })
+})
+
+test.each(['Total', 'Grand Total:', 'Summe', 'TOTAL GÉNÉRAL'])(
+  'a last row %j is named',
+  async (label) => {
+    const messagesOf = async (rows: string) =>
+      (await check(`id,n\n${rows}`, { key: 'id' })).messages
+    expect(await messagesOf(`a,1\n${label},1\n\n`)).toContain(
+      `"${label}" on line 3, looks like a total`
+    )
+    expect(await messagesOf(`${label},1\n${label} Recall,1\n`)).toBe('')
+  }
+)
 
 const LIVE = { key: 'a', value: 1 }
 const EXPIRED = { ...LIVE, expiresAt: '2000-01-01T00:00:00Z' }
@@ -121,33 +178,19 @@ test.each([
   { rows: [EXPIRED, LIVE, LIVE, EXPIRED], keys: 0, expired: 1, duplicates: 3 },
   { rows: [LIVE, { ...EXPIRED, key: 'b' }, LIVE], keys: 1, expired: 1, duplicates: 1 }
 ])('the last line of a key decides whether it has expired: %#', async ({ rows, ...counts }) => {
-  const file = join(directory, 'expired.json')
-  writeFileSync(file, JSON.stringify(rows))
-  const result = await importFile({
-    args: [file],
-    values: new Map([['dryRun', true]]),
-    connection: { isQuiet: true },
-    signal: new AbortController().signal
-  } as unknown as Invocation)
-  expect(result.json()).toEqual({ ...counts, dryRun: true })
+  expect((await check(JSON.stringify(rows))).counts).toEqual({ ...counts, dryRun: true })
 })
 
-async function warnings(content: string): Promise<string> {
-  const file = join(directory, 'text')
-  writeFileSync(file, content)
-  await using source = await Source.open(file, new AbortController().signal)
-  const misread = new MisreadText()
-  for await (const line of await source.lines({})) misread.add(recordOf(line.parse(), undefined, 0))
-  return misread.warning() ?? ''
-}
+const warnings = async (content: string): Promise<string> => (await check(content)).messages
 
 test.each(['1.10', 'true', 'null', ' 7', '[1]', '{}', '12345678901234567891'])(
-  'the text %j, which the client does not read as a string, is reported by its key',
+  'the cell %j, which the client does not read as a string, is reported by its key',
   async (value) => {
+    const warning = await warnings(`key,value\na/b,"${value}"\n`)
+    expect(warning).toMatch(/read 1 text value as JSON.*: "a\/b"\..* --strings/s)
+    // In JSON, only a string that an export could have written is ambiguous.
     const row = JSON.stringify({ key: 'a/b', Value: value })
-    for (const file of [row, `[${row}]`, `key,value\na/b,"${value}"\n`]) {
-      expect(await warnings(file)).toMatch(/read 1 text value as JSON.*: "a\/b"\..* --strings/s)
-    }
+    expect(await warnings(row)).toBe(value === ' 7' ? warning : '')
   }
 )
 
