@@ -4,7 +4,6 @@ import { EMPTY_POLICY, POLICY } from '../../src/base/protocol/access/policy.ts'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../src/base/protocol/cluster-map.ts'
 import { encodeCommand } from '../../src/base/protocol/command.ts'
-import { PROTOCOL_VERSION } from '../../src/base/protocol/handshake.ts'
 import type { Request } from '../../src/base/protocol/request.ts'
 import { publicKeyOf, sha256 } from '../../src/client/auth/cryptography.ts'
 import { formatToken } from '../../src/client/auth/token.ts'
@@ -69,7 +68,7 @@ function checks(prefixes: number): Work[] {
       () => isSameHeader(header, header) && authorize()
     ),
     repeated(`${prefixes} prefixes: decode a client's put, check, replace its session`, () =>
-      guard.admit(REQUEST, PROTOCOL_VERSION)
+      guard.admit(REQUEST)
     )
   ]
 }

@@ -178,5 +178,5 @@ function runRound({ sim, nodes, client, inFlight }: Cluster, load: Load, pair: (
 function operationOf(load: Load, pair: Pair): CallOperation {
   const put = (key: string) => ({ type: 'put', key: utf8(key), value: VALUE }) as const
   if (load === 'put') return { kind: 'mutate', operation: put(pair[0]) }
-  return { kind: 'transact', checks: [], writes: pair.map(put), inOrder: false }
+  return { kind: 'transact', checks: [], writes: pair.map(put) }
 }

@@ -37,8 +37,7 @@ import { CONFIRM } from '../../src/base/protocol/node-messages.ts'
 import { decodeRead, encodeRead } from '../../src/base/protocol/read.ts'
 import { RESULT } from '../../src/base/protocol/result.ts'
 import { KEY_SPAN, SCAN_PAGE } from '../../src/base/protocol/scan.ts'
-import { decodeStepReplies, encodeStepReplies } from '../../src/base/protocol/step-batch.ts'
-import { COMMIT_STEP_CODECS, TRANSACT_CODEC } from '../../src/base/protocol/transaction.ts'
+import { TRANSACT_CODEC } from '../../src/base/protocol/transaction.ts'
 import {
   decodeWatchQuery,
   decodeWatchResponse,
@@ -64,8 +63,7 @@ const OPERATIONS = {
   ...WRITES,
   delete: variant(2, OPTIONS, { key: KEY }),
   increment: variant(3, OPTIONS, { key: KEY, by: signed }),
-  transact: variant(9, { inOrder: boolean, parts: list(ITEMS_MAX, PART) }),
-  prepare: variant(11, { anchor: varint, anchorKnownApplied: varint, work: WORK }),
+  transact: variant(9, { unused: boolean, parts: list(ITEMS_MAX, PART) }),
   release: variant(18, LOCK_NAME, { token: varint })
 }
 const WRITTEN = { written: variant(1, { revision: varint }) }
@@ -96,7 +94,6 @@ const COMMAND = struct(VERSION_1, {
   knownApplied: varint,
   operation: union('type', WRITES, String)
 })
-const STEP_REPLIES = list(ITEMS_MAX, struct({ applied: varint, result: bytes() }))
 const RECORD = struct({ hash: raw(8) }, VERSION_1, {
   revision: varint,
   created: varint,
@@ -186,19 +183,9 @@ function writes() {
   const votes = [1, 2].map((group) => ({ group, applied: revision, results: [written] }))
   const granted = { type: 'granted', token: revision, ttlMs: 10_000 } as const
   const release = { type: 'release', key, isInternal: false, token: revision } as const
-  const transact = { type: 'transact', inOrder: false, parts } as const
-  const prepare = { type: 'prepare', anchor: 1, anchorKnownApplied: revision, work } as const
+  const transact = { type: 'transact', unused: false, parts } as const
   const sent = { session: 'a'.repeat(32), seq: revision, ackedUpTo: 1, knownApplied: revision }
-  const replies = [1, 2, 3, 4].map(() => ({ applied: revision, result: RESULT.encode(written) }))
-  const stepReplies = {
-    encode: STEP_REPLIES.encode,
-    decode: (body: Uint8Array) =>
-      STEP_REPLIES.decode(body).map(({ applied, result }) => ({
-        applied,
-        result: RESULT.decode(result)
-      }))
-  }
-  const codecs = { ...LOCK_CODECS, ...COMMIT_STEP_CODECS, transact: TRANSACT_CODEC }
+  const codecs = { ...LOCK_CODECS, transact: TRANSACT_CODEC }
   const byHand = union('type', codecs, String)
   return [
     compared('put', DATA_CODEC, operation, put),
@@ -213,14 +200,7 @@ function writes() {
     compared('the grant of a lock', RESULT, result, granted),
     compared('release', byHand, operation, release),
     compared('a transaction of 2 parts', byHand, operation, transact),
-    compared('its result', RESULT, result, { type: 'transacted', votes }),
-    compared('prepare', byHand, operation, prepare),
-    compared(
-      'the replies to 4 steps',
-      { encode: encodeStepReplies, decode: decodeStepReplies },
-      stepReplies,
-      replies
-    )
+    compared('its result', RESULT, result, { type: 'transacted', votes })
   ]
 }
 

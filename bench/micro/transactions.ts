@@ -26,7 +26,7 @@ type Commands = (seq: number, writes: (count: number) => readonly DataOperation[
 
 const alone: Commands = (_, writes) => {
   const part = { group: GROUPS.alone, knownApplied: 0, checks: [], writes: writes(2) }
-  return [{ type: 'transact', inOrder: false, parts: [part] }]
+  return [{ type: 'transact', parts: [part] }]
 }
 
 const anchor: Commands = (seq, writes) => {

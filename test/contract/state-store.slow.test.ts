@@ -7,7 +7,6 @@ import type { Disk } from '../../src/base/platform/disk.ts'
 import type { StateStore, StateWrite } from '../../src/base/platform/state-store.ts'
 import { openFiles } from '../../src/core/storage/disk/files.ts'
 import { StoreLocked } from '../../src/core/storage/errors.ts'
-import { VERSION_KEY } from '../../src/core/storage/layout/store-keys.ts'
 import { openLevel } from '../../src/core/storage/leveldb/database/open-level.ts'
 import { SeparatedStore, VALUE_LIMITS } from '../../src/core/storage/values/separated-store.ts'
 import { SimulatedDisk } from '../../src/testing/simulation/disk.ts'
@@ -152,8 +151,6 @@ function withValueFiles(rows: StateStore, disk: Disk): StateStore {
   })
 }
 
-const VERSION_3 = [{ key: VERSION_KEY, value: Uint8Array.of(3) }]
-
 describe('classic-level with value files', () => {
   stateStoreContract(async (): Promise<StoreHarness> => {
     const directory = path.join(root, String(directories++))
@@ -163,7 +160,6 @@ describe('classic-level with value files', () => {
       return store
     }
     const store = await open()
-    await new Promise((done) => store.write(VERSION_3, done))
     const reopen = async (): Promise<StateStore> => {
       await close(opened.pop() as StateStore)
       return open()
@@ -176,7 +172,7 @@ describe.each([
   ['simulated store', (rows: StateStore) => rows],
   ['simulated store with value files', withValueFiles]
 ])('%s', (_name, wrap) => {
-  stateStoreContract(async (): Promise<StoreHarness> => {
+  stateStoreContract(() => {
     const sim = new Simulator('store contract')
     const rows = new SimulatedStore(sim, 'a')
     const disk = new SimulatedDisk(sim, 'a')
@@ -192,14 +188,10 @@ describe.each([
         start(resolve)
         sim.runUntil(sim.now + 1000)
       })
-    await wait((done) => store.write(VERSION_3, done))
-    return {
-      store,
-      wait,
-      reopen: async () => {
-        await wait<void>((done) => store.close(() => done()))
-        return open('second')
-      }
+    const reopen = async (): Promise<StateStore> => {
+      await wait<void>((done) => store.close(() => done()))
+      return open('second')
     }
+    return Promise.resolve({ store, wait, reopen })
   })
 })

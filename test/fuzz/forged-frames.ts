@@ -16,11 +16,7 @@ import {
   encodeStatePage,
   encodeStatus
 } from '../../src/base/protocol/node-messages.ts'
-import {
-  encodeRequest,
-  FOLLOWER_READS_SINCE,
-  type Request
-} from '../../src/base/protocol/request.ts'
+import { encodeRequest, FOLLOWER_READS, type Request } from '../../src/base/protocol/request.ts'
 import { TRANSACTION_ID } from '../../src/base/protocol/transaction.ts'
 import { transactionOperations } from '../support/state/transaction-arbitraries.ts'
 import { edgeInteger } from './corruption.ts'
@@ -256,8 +252,9 @@ export function forgedRequest(clusterId: string): fc.Arbitrary<RecordedFrame> {
       )
     })
     .chain((request) => {
-      const variants =
-        request.kind in FOLLOWER_READS_SINCE ? [{ ...request, allowsFollower: true as const }] : []
+      const variants = FOLLOWER_READS.has(request.kind)
+        ? [{ ...request, allowsFollower: true as const }]
+        : []
       return fc.constantFrom<Request>(request, ...variants)
     })
     .map((request) => frame(encodeRequest(request)))

@@ -2,13 +2,12 @@ import { describe, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../src/base/protocol/bytes.ts'
 import type { Placement } from '../../src/base/protocol/cluster-map.ts'
 import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
-import { homePrefix, spreadPrefix } from '../../src/client/redis/key-layout.ts'
 import { groupOf } from '../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../src/client/routing/calls/types.ts'
 import { dataKey } from '../../src/core/state/rows/row-keys.ts'
 import type { SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { longTest } from '../long-test.ts'
-import { IS_LONG, scaled } from '../scale.ts'
+import { scaled } from '../scale.ts'
 import {
   awaitResult,
   fill,
@@ -21,22 +20,20 @@ import type { SimulatedCluster } from '../support/simulation/simulated-cluster.t
 import { awaitIntactStores } from './harness/liveness.ts'
 import {
   count,
-  earlier,
-  fifth,
   latest,
   type Released,
   replace,
   restart,
-  second,
   startReleasedCluster
 } from './harness/releases.ts'
-import { Connection, numbered, spread } from './redis/connection.ts'
 import { damageRow, storeKeyOf } from './storage/row-damage.ts'
 
 // Goal: the data of a release whose cluster version this build does not serve is upgraded to one
-// that it does, whatever the release has left unfinished. Method: the release itself writes the
+// that it does, whatever the release has left unfinished. Method: the previous release writes the
 // data, in a simulated cluster with all invariant checks.
 
+/** The previous release still has the whole protocol of version 6. */
+const release = { ...latest, version: 6 } as Released
 const KEYS = 20
 const PARTITIONS = 4
 const ACCOUNTS = Array.from({ length: PARTITIONS }, (_, i) => keyIn(i + 1))
@@ -45,7 +42,7 @@ function keyIn(group: number): Uint8Array {
   for (let i = 0; ; i++) if (groupOf(utf8(`a${i}`), PARTITIONS) === group) return utf8(`a${i}`)
 }
 
-function start(seed: string, release: Released, nodes = 3): SimulatedCluster {
+function start(seed: string, nodes = 3): SimulatedCluster {
   const cluster = startReleasedCluster(seed, release, { nodes, partitions: PARTITIONS })
   fill(cluster, KEYS)
   return cluster
@@ -67,7 +64,7 @@ function expectServed(cluster: SimulatedCluster, nodes = cluster.nodes): void {
   const reasons = () => nodes.flatMap(({ server }) => server?.notReadyReasons ?? ['it is down'])
   cluster.runTo(20_000, () => reasons().length === 0)
   expect(reasons()).toEqual([])
-  expect(versionsOf(nodes)).toEqual(nodes.map(() => 6))
+  expect(versionsOf(nodes)).toEqual(nodes.map(() => 7))
   expect(missingKeys(cluster, KEYS)).toEqual([])
   expect(cluster.network.malformed).toEqual([])
 }
@@ -77,26 +74,26 @@ function countParts({ nodes }: SimulatedCluster): number {
   return replicas.reduce((sum, { state }) => sum + state.transactions.counts.parts, 0)
 }
 
-describe.each(earlier)('the data of version $version', (release) => {
+describe.skipIf(latest === undefined)('the data of version 6', () => {
   test('is upgraded under the load of a released client', () => {
-    const cluster = start('load', release)
+    const cluster = start('load')
     const stop = count(cluster, release)
     cluster.run(2_000)
     updateAtOnce(cluster)
     expectServed(cluster)
-    expect(requestChange(cluster, { type: 'upgrade', version: 7 })).toBe('')
+    expect(requestChange(cluster, { type: 'upgrade', version: 8 })).toBe('')
     cluster.run(5_000)
-    expect(versionsOf(cluster.nodes)).toEqual([7, 7, 7])
+    expect(versionsOf(cluster.nodes)).toEqual([8, 8, 8])
     expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
   })
 
   test('is not served by a minority, and is upgraded while a member is down', () => {
-    const cluster = start('member down', release)
+    const cluster = start('member down')
     const [first, next, last] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
     cluster.run(1_500)
     updateAtOnce(cluster, [first])
     cluster.run(8_000)
-    expect(first.server?.notReadyReasons.join()).toContain(`from version ${release.version} to 6`)
+    expect(first.server?.notReadyReasons.join()).toContain(`from version ${release.version} to 7`)
     const read = { kind: 'get', key: utf8('k0'), consistency: 'eventual' } as const
     expect(call(cluster, read)).toMatchObject({ failure: { code: 'unavailable' } })
     restart(cluster, next)
@@ -106,7 +103,7 @@ describe.each(earlier)('the data of version $version', (release) => {
   })
 
   test('gets no leader for a partition while the system group has no majority', () => {
-    const cluster = start('no system group', release, 5)
+    const cluster = start('no system group', 5)
     cluster.run(1_500)
     const placements = cluster.nodes[0]?.server?.membership.map?.placements ?? []
     const holdersOf = ({ members }: Placement): SimulatedNode[] =>
@@ -127,7 +124,7 @@ describe.each(earlier)('the data of version $version', (release) => {
   test.each(scaled([0, 3], [0, 1, 2, 3, 5, 8, 13]))(
     'survives a power cut %i ms after the election',
     (ms) => {
-      const cluster = start('power cut', release)
+      const cluster = start('power cut')
       updateAtOnce(cluster)
       const leads = ({ server }: SimulatedNode) =>
         server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader === true
@@ -141,9 +138,9 @@ describe.each(earlier)('the data of version $version', (release) => {
   )
 
   test('survives a power cut when only one node has the upgraded map', () => {
-    const cluster = start('one map', release)
+    const cluster = start('one map')
     updateAtOnce(cluster)
-    const upgraded = () => cluster.nodes.filter((node) => versionsOf([node])[0] === 6)
+    const upgraded = () => cluster.nodes.filter((node) => versionsOf([node])[0] === 7)
     cluster.sim.runWhile(cluster.sim.now + 10_000, () => upgraded().length > 0)
     const others = cluster.nodes.filter((node) => !upgraded().includes(node))
     expect(others).toHaveLength(2)
@@ -152,7 +149,7 @@ describe.each(earlier)('the data of version $version', (release) => {
   })
 
   longTest('is repaired if each node has a damaged row', () => {
-    const cluster = start('damage', release)
+    const cluster = start('damage')
     cluster.run(5_000)
     for (const [i, node] of cluster.nodes.entries()) {
       const key = utf8(`k${i}`)
@@ -165,10 +162,10 @@ describe.each(earlier)('the data of version $version', (release) => {
   })
 
   test.each([0, 10, 30])('ends a transaction that was prepared %i ms before the update', (ms) => {
-    const cluster = start('prepared', release)
+    const cluster = start('prepared')
     for (const { disk } of cluster.nodes) disk.syncDelayMs = 20
     const writes = ACCOUNTS.map((key) => ({ type: 'increment', key, by: 1 }) as const)
-    const transfer = { kind: 'transact', checks: [], writes, inOrder: false } as const
+    const transfer = { kind: 'transact', checks: [], writes } as const
     cluster.clients[0]?.call(transfer, 1_000, () => {})
     cluster.sim.runWhile(cluster.sim.now + 1_000, () => countParts(cluster) > 0)
     cluster.run(ms)
@@ -188,7 +185,7 @@ describe.each(earlier)('the data of version $version', (release) => {
   })
 
   test.each(['a learner', 'four voters'])('finishes a move that has %s', (stage) => {
-    const cluster = start('move', release, 4)
+    const cluster = start('move', 4)
     const isAtStage = ({ server }: SimulatedNode): boolean =>
       [...(server?.nodeReplicas.replicas() ?? [])].some(
         ({
@@ -215,48 +212,10 @@ describe.each(earlier)('the data of version $version', (release) => {
   })
 })
 
-describe.skipIf(!IS_LONG || second === undefined)('the Redis keys of version 2', () => {
-  /** A Redis string is stored like any other value. */
-  function store(cluster: SimulatedCluster, prefix: string, count: number): void {
-    const keys = numbered(`${prefix}key`, count).map((key) => utf8(key))
-    while (keys.length > 0) {
-      const writes = keys.splice(0, 100).map((key) => ({ type: 'put', key, value: key }) as const)
-      const outcome = call(cluster, { kind: 'transact', checks: [], writes, inOrder: false })
-      expect(outcome).toMatchObject({ decision: { type: 'committed' } })
-    }
-  }
-
-  test('are counted after the upgrade, while they change', () => {
-    const cluster = start('redis', second as Released)
-    spread(cluster, 1)
-    store(cluster, homePrefix(0), 3_000)
-    store(cluster, spreadPrefix(1), 900)
-    store(cluster, homePrefix(2), 3_000)
-    updateAtOnce(cluster)
-    const isUpgraded = () => versionsOf(cluster.nodes).every((version) => version === 6)
-    expect(cluster.sim.runWhile(cluster.sim.now + 10_000, isUpgraded)).toBe(true)
-    const [redis, flusher] = [new Connection(cluster), new Connection(cluster)]
-    flusher.database = 2
-    for (let i = 0; i < 40; i++) {
-      const [deleted, expiring] = [`key${i * 70}`, `key${i * 70 + 1}`]
-      redis.pipeline([`del ${deleted}`, `set ${expiring} x ex 900`, `mset new${i} 1 key${i}x 1`])
-      if (i === 10) flusher.run('flushdb')
-      cluster.run(15)
-    }
-    cluster.run(2_000)
-    updateAtOnce(cluster)
-    expectServed(cluster)
-    const sizes = new Connection(cluster).exec('dbsize', 'select 1', 'dbsize', 'select 2', 'dbsize')
-    expect(sizes).toEqual([3_040, 'OK', 900, 'OK', 0])
-    const scansOf = ({ server }: SimulatedNode) => server?.requestLog.stats.self.kinds.get('scan')
-    expect(cluster.nodes.flatMap((node) => scansOf(node) ?? [])).toEqual([])
-  })
-})
-
-describe.skipIf(fifth === undefined)('nodes of version 6 in a cluster of version 5', () => {
+describe.skipIf(latest === undefined)('nodes of version 7 in a cluster of version 6', () => {
   /** The leader of the system group comes first in the result. */
   function startNeverUpgraded(nodes: number): [SimulatedCluster, SimulatedNode[]] {
-    const cluster = start('never upgraded', fifth as Released, nodes)
+    const cluster = start('never upgraded', nodes)
     for (const node of cluster.nodes) restart(cluster, node, latest?.Node)
     expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
     cluster.run(5_000)
@@ -267,7 +226,7 @@ describe.skipIf(fifth === undefined)('nodes of version 6 in a cluster of version
 
   longTest('are upgraded by the first node that is updated', () => {
     const [cluster, [, follower]] = startNeverUpgraded(3)
-    const stop = count(cluster, fifth as Released)
+    const stop = count(cluster, release)
     replace(cluster, follower as SimulatedNode)
     cluster.run(3_000)
     expectServed(cluster)

@@ -17,7 +17,6 @@ import {
 import { clusterOf, FormationFixture, reasons } from './harness/formation-fixture.ts'
 import {
   count,
-  fifth,
   latest,
   type Released,
   replace,
@@ -40,11 +39,11 @@ test.skipIf(latest === undefined)(
         replace(cluster, node, program)
         cluster.run(500)
       }
-      expect(cluster.nodes[0]?.server?.membership.map?.clusterVersion).toBe(6)
+      expect(cluster.nodes[0]?.server?.membership.map?.clusterVersion).toBe(7)
     }
-    expect(requestChange(cluster, { type: 'upgrade', version: 7 })).toBe('')
+    expect(requestChange(cluster, { type: 'upgrade', version: 8 })).toBe('')
     cluster.run(5_000)
-    expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([7, 7, 7])
+    expect(cluster.nodes.map(({ server }) => server?.versions.cluster)).toEqual([8, 8, 8])
     expect(stop()).toEqual({ failures: [], isMany: true, lost: 0 })
     expect(missingKeys(cluster, 20)).toEqual([])
     // The counter's partition may be returning to its preferred leader, now that it is idle.
@@ -99,23 +98,27 @@ test.skipIf(latest === undefined).each([
   }
 )
 
-test.skipIf(fifth === undefined)('a node that skips a version logs why, and can go back', () => {
-  const { version, Node } = fifth as Released
+test.skipIf(latest === undefined)('a node that skips a version logs why, and can go back', () => {
+  const { Node } = latest as Released
   const logger = new RecordingLogger()
-  const cluster = startCluster('skipped', 3, 0, { version, program: Node, logger })
+  const cluster = startCluster('skipped', 3, 0, { version: 6, program: Node, logger })
   fill(cluster, 20)
   const node = cluster.nodes[2] as SimulatedNode
   restart(cluster, node)
   cluster.run(3_000)
-  const advice = /runs version 5; .* runs version 7.*one version at a time, or all nodes at once/
+  const advice = /runs version 6; .* runs version 8.*one version at a time, or all nodes at once/
   expect(logger.of('peer refused')).toEqual(
     expect.arrayContaining([
       { peer: 'node1', reason: expect.stringMatching(advice) },
-      { peer: 'node3', reason: expect.stringMatching(/^protocol version: .*7.*5/) }
+      { peer: 'node3', reason: expect.stringMatching(/^protocol version: .*8.*6/) }
     ])
   )
   expect(node.server?.notReadyReasons.join()).toContain('protocol version')
-  replace(cluster, node, Node)
+  node.kill(false)
+  node.program = Node
+  node.version = 6
+  node.boot()
+  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   expect(missingKeys(cluster, 20)).toEqual([])
   expect(cluster.network.malformed).toEqual([])
 })
@@ -129,9 +132,9 @@ test.skipIf(latest === undefined)('an upgrade fails under a released leader', ()
   expect(cluster.nodes.filter(isLeader)).toEqual([leader])
   const driver = cluster.clients[0]?.router as RequestRouter
   const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
-    changeCluster(driver, { type: 'upgrade', version: 7 }, { timeoutMs: 10_000 }, done)
+    changeCluster(driver, { type: 'upgrade', version: 8 }, { timeoutMs: 10_000 }, done)
   )
-  const message = expect.stringContaining(`${leader?.name} runs version 6`)
+  const message = expect.stringContaining(`${leader?.name} runs version 7`)
   expect(outcome).toMatchObject({ failure: { code: 'too_few_nodes', message } })
   expect(cluster.network.malformed).toEqual([])
 })

@@ -1,28 +1,18 @@
-import * as formats from '../../src/base/protocol/formats.ts'
 import { SERVED_VERSION_MIN } from '../../src/base/protocol/handshake.ts'
-import { OPERATIONS } from '../../src/base/protocol/operations.ts'
-import { REQUESTS } from '../../src/base/protocol/request.ts'
 import { lineOf, type Source, type Syntax, walk } from './source.ts'
 
 // A node upgrades an old cluster before it serves. A comparison with a version that every served
 // cluster has is therefore always true or always false, and guards code that never runs.
 
-/**
- * These read the data of all releases, replay their entries, or answer their clients. A store also
- * keeps its formats until the upgrade, so that its node can return to the release that wrote it.
- */
+/** These read the data of all releases, or replay their entries. */
 const EXEMPT = [
   /^src\/(base\/protocol|core\/migration)\//,
-  /^src\/core\/state\/(cluster-map\/cluster|log\/log-entry)\.ts$/,
-  /^src\/core\/storage\/.*\/(database|key-index|separated-store)\.ts$/,
-  /^src\/core\/server\/access\/client-guard\.ts$/,
-  /^src\/core\/server\/peers\/handshakes\.ts$/,
-  /^src\/core\/server\/requests\/(map-queries|request-frames)\.ts$/
+  /^src\/core\/state\/(cluster-map\/cluster|log\/log-entry)\.ts$/
 ]
 
 /**
- * The comparisons with a version of at most SERVED_VERSION_MIN. That is a constant `…_SINCE`, the
- * `since` of a request or operation, or a number that is compared with `clusterVersion`.
+ * The comparisons with a version of at most SERVED_VERSION_MIN. That is a constant `…_SINCE`,
+ * or a number that is compared with `clusterVersion`.
  */
 export function obsoleteGates(sources: readonly Source[]): string[] {
   const versions = versionsByName(sources)
@@ -62,11 +52,6 @@ function versionsByName(sources: readonly Source[]): ReadonlyMap<unknown, number
   const add = (name: unknown, value: unknown): void => {
     if (String(name).endsWith('_SINCE') && typeof value === 'number')
       versions.set(name, Math.max(value, versions.get(name) ?? 0))
-  }
-  for (const [name, value] of Object.entries(formats)) add(name, value)
-  for (const [table, kinds] of Object.entries({ OPERATIONS, REQUESTS })) {
-    for (const [kind, { since }] of Object.entries(kinds))
-      versions.set(`${table}.${kind}.since`, since)
   }
   for (const { tree } of sources) {
     walk(tree, ({ type, id, init }) => {

@@ -7,7 +7,6 @@ import type { TransactionId } from './transaction.ts'
  */
 export type Origin = number
 
-export const ORIGINS_SINCE = 5
 /** The origin of a change that no transaction has made. Its position names its command. */
 export const SINGLE_COMMAND: Origin = 0
 /**

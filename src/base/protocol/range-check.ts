@@ -21,7 +21,7 @@ const EMPTY_DIGEST = /* @__PURE__ */ sha256(NO_BYTES)
  * coordinator then scans the span again and compares the result with `count` and `digest`.
  */
 export type RangeCheck = ValueOf<typeof RANGE_CHECK> & {
-  /** From SCAN_CREATIONS_SINCE: an index after which no key may have been created in the span. */
+  /** An index after which no key may have been created in the span. */
   readonly noCreationAfter?: number
 }
 export const RANGE_CHECK = struct({ type: constant('range') }, KEY_SPAN, {

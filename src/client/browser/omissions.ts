@@ -12,7 +12,6 @@ export const readViewHealth = () => ({})
 /** Only the omitted operations change a setting, and only nodes encode a cluster map. */
 export const settingsSince = (): never => panic('the browser build has no table of settings')
 export const encodedByName = settingsSince
-export const mapFor = settingsSince
 
 export const openSnapshot = (): Promise<never> =>
   Promise.reject(invalid('the browser build has no snapshots; use getMany() or transaction()'))

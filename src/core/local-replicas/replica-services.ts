@@ -300,9 +300,12 @@ function createNodeReplicas(
     transactions: deps.transactions,
     limits,
     onElected: deps.onLeadership,
-    checkOperation: (operation) =>
-      deps.versions.rejectionReason(operation) ??
-      (operation.type === 'change-cluster' ? deps.checkChange(operation.change) : undefined),
+    checkCommand: (command) => {
+      const { operation } = command
+      const isChange = operation.type === 'change-cluster'
+      const outdated = deps.versions.rejectionReason(command)
+      return outdated ?? (isChange ? deps.checkChange(operation.change) : undefined)
+    },
     clusterVersion: () => deps.versions.cluster
   })
 }

@@ -65,7 +65,7 @@ export interface NodeReplicasOptions extends TimeDeps {
   readonly fatal: (fault: Error) => void
   readonly observer?: ReplicaObserver | undefined
   readonly transactions: TransactionDeps
-  readonly checkOperation: ReplicaDeps['checkOperation']
+  readonly checkCommand: ReplicaDeps['checkCommand']
   readonly clusterVersion: ReplicaDeps['clusterVersion']
   readonly onElected: (group: GroupId) => void
   /** Admits queued requests after a turn's replies. Returns whether it admitted any. */
@@ -95,7 +95,7 @@ export class NodeReplicas implements LogDeps {
   readonly observer: ReplicaObserver | undefined
   readonly resolver: IntentResolver
   readonly transactions: TransactionDeps
-  readonly checkOperation: ReplicaDeps['checkOperation']
+  readonly checkCommand: ReplicaDeps['checkCommand']
   readonly clusterVersion: ReplicaDeps['clusterVersion']
   readonly #options: NodeReplicasOptions
   readonly #replicas = new Map<GroupId, Replica>()
@@ -122,7 +122,7 @@ export class NodeReplicas implements LogDeps {
     this.diskSpace = options.diskSpace
     this.observer = options.observer
     this.transactions = options.transactions
-    this.checkOperation = options.checkOperation
+    this.checkCommand = options.checkCommand
     this.clusterVersion = options.clusterVersion
     this.stamps = new StampClock(options)
     this.closer = new StampCloser({

@@ -164,3 +164,6 @@ export function lookupResult(
 ): FinalResult | undefined {
   return isDecisionType(operation.type) ? undefined : state.lookup(session, seq)
 }
+
+/** For a node of 0.6.0 that sends a step of version 6, because it has not seen the upgrade yet. */
+export const RETIRED = rejected('wrong_epoch', 'the cluster no longer runs version 6')

@@ -24,7 +24,7 @@ const LARGE: StateLimits = {
   backupsMax: 2 * SMALL.backupsMax
 }
 
-/** The limits before and from LARGE_TABLES_SINCE. */
+/** The limits before and from version 4. */
 export class VersionedLimits {
   readonly small: StateLimits
   readonly large: StateLimits

@@ -51,7 +51,8 @@ import {
   staleMarkerKey,
   stateKey,
   statePrefix,
-  VERSION_KEY
+  VERSION_KEY,
+  WRITTEN_VERSION_MIN
 } from './layout/store-keys.ts'
 import type { StateSpace } from './values/background-room.ts'
 import type { RowWrite, UnflushedRow } from './values/offloaded-row.ts'
@@ -187,7 +188,7 @@ export class WriteBackCache {
       ...(options.rowMemoryLimits ?? ROW_MEMORY_LIMITS)
     })
     this.#versionWritten = version
-    this.#version = Math.max(1, version)
+    this.#version = version
     this.compactions = new CompactionScheduler(
       {
         estimateBytes: (range, done) => rows.estimateBytes(range, done),
@@ -204,6 +205,7 @@ export class WriteBackCache {
     })
     this.keyIndex = new KeyIndex({ rows, values: store, queue: this.#queue, onFault })
     this.#cleaner = new StaleDataCleaner(rows, this.#queue, options.onFault)
+    this.setVersion(WRITTEN_VERSION_MIN)
     this.#cleaner.start()
   }
 

@@ -16,7 +16,6 @@ import {
   type Part,
   type TransactionId
 } from '../../base/protocol/transaction.ts'
-import type { Replica } from '../replication/replica.ts'
 import type { Transact } from '../replication/replies.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
 import { PredecessorWaits } from './predecessor-waits.ts'
@@ -29,7 +28,13 @@ import {
 } from './round.ts'
 import { RoundIds } from './round-ids.ts'
 import { type Arrival, isUndecided, type Queued, RoundQueue, slowAmong } from './round-queue.ts'
-import { type CommandOutcome, clientOutcome, type OutcomeCallback, submitAt } from './steps.ts'
+import {
+  type Anchor,
+  type CommandOutcome,
+  clientOutcome,
+  type OutcomeCallback,
+  submitAt
+} from './steps.ts'
 
 /*
  * Puts the transactions that need two phases into rounds, and repeats those that have met another
@@ -92,16 +97,16 @@ export class CommitRounds {
     return [...this.#queues.values()].reduce((sum, { size }) => sum + size, 0)
   }
 
-  has(anchor: Replica, id: TransactionId): boolean {
+  has(anchor: Anchor, id: TransactionId): boolean {
     return this.#find(anchor, id) !== undefined
   }
 
-  #find({ log }: Replica, id: TransactionId): Queued | undefined {
+  #find({ log }: Anchor, id: TransactionId): Queued | undefined {
     return this.#queues.get(log.group)?.get(id)
   }
 
   /** Whether the command is here already, or has a predecessor whose DECIDE is not yet proposed. */
-  mustJoin({ log }: Replica, command: Command): boolean {
+  mustJoin({ log }: Anchor, command: Command): boolean {
     const queue = this.#queues.get(log.group)
     if (queue === undefined || queue.size === 0) return false
     return queue.get(command) !== undefined || queue.predecessorsOf(command).some(isUndecided)
@@ -113,7 +118,7 @@ export class CommitRounds {
   }
 
   /** For a chain or a transaction that is undecided at `anchor`: an index from before it began. */
-  awaitingDecision(anchor: Replica, id: TransactionId): number | undefined {
+  awaitingDecision(anchor: Anchor, id: TransactionId): number | undefined {
     const round = this.#rounds.get(roundOf(id))
     if (round?.anchor === anchor && !round.isDecided) return round.knownApplied
     const queued = this.#find(anchor, id)
@@ -174,7 +179,7 @@ export class CommitRounds {
     this.#plan(queued).prepared.some(([log]) => this.#slowLogs.has(log))
 
   /** Gives up the transactions of `anchor`. Their clients send them to its next leader. */
-  onLeadershipChanged(anchor: Replica): void {
+  onLeadershipChanged(anchor: Anchor): void {
     for (const queue of this.#queues.values()) {
       for (const queued of queue.all) {
         if (queued.anchor !== anchor) continue
@@ -433,19 +438,19 @@ function logsOf(attempts: readonly Attempt[]): readonly LogId[] {
 }
 
 /** DECIDE runs the other parts. Ranges are verified while all parts hold their intents. */
-function preparedParts({ log }: Replica, { operation: { parts } }: Transact): readonly Part[] {
+function preparedParts({ log }: Anchor, { operation: { parts } }: Transact): readonly Part[] {
   const hasRanges = parts.some(({ checks }) => checks.some(isRangeCheck))
   return hasRanges ? parts : parts.filter(({ group }) => !log.states.writes(group))
 }
 
 /** Whether the idempotency key has the answer, which a DECLINE returns without any participant. */
-function isSettled({ state }: Replica, { operation: { idempotent } }: Transact): boolean {
+function isSettled({ state }: Anchor, { operation: { idempotent } }: Transact): boolean {
   return (
     idempotent !== undefined && state.idempotencyKeys.hasAnswer(idempotent.idempotency, state.time)
   )
 }
 
-function followsAbort({ state }: Replica, { session, predecessors }: Transact): boolean {
+function followsAbort({ state }: Anchor, { session, predecessors }: Transact): boolean {
   const results = predecessors && state.sessions.find(session)?.results
   return predecessors?.some(({ seq }) => results?.get(seq)?.type === 'aborted') ?? false
 }

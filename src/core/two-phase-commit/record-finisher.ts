@@ -6,7 +6,7 @@ import type { TransactionId } from '../../base/protocol/transaction.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
 import { idsOf, type TransactionRecord } from '../state/two-phase-commit/transaction-records.ts'
 import type { TransactionCounts } from './counts.ts'
-import { type Anchor, decisionCommand, type StepSender } from './steps.ts'
+import { type Anchor, decisionCommand, type StepSender, submitAt } from './steps.ts'
 
 /** At most this many records without a coordinator are finished at a time. */
 const ADOPTED_MAX = 4_096
@@ -49,7 +49,7 @@ export class RecordFinisher {
     const isForgetDue = now >= this.#forgetAt
     if (isForgetDue) this.#forgetAt = now + this.#deps.forgetMs
     for (const anchor of anchors) {
-      for (const record of anchor.records()) this.#adopt(anchor, record)
+      for (const record of anchor.state.transactions.records()) this.#adopt(anchor, record)
       if (isForgetDue) this.#forget(anchor)
     }
   }
@@ -58,7 +58,7 @@ export class RecordFinisher {
   onResolved(anchor: Anchor, id: TransactionId): void {
     // Send no FORGET for a transaction without a record: recovery from a single disk would take a
     // FORGET after its DECIDE as proof that it committed.
-    const record = anchor.record(id)
+    const record = anchor.state.transactions.record(id)
     if (record === undefined) return
     this.#resolved
       .getOrInsertComputed(anchor.group, () => new TransactionMap(({ id }) => id))
@@ -82,7 +82,7 @@ export class RecordFinisher {
     this.#adopted.set(id)
     if (state !== 'pending') return this.#resolve(anchor, id)
     const abort = decisionCommand(id, { type: 'abort', why: 'ended', knownApplied: 0 })
-    anchor.propose(abort, (outcome) => {
+    submitAt(anchor, abort, (outcome) => {
       if (outcome.type === 'result') this.#deps.counts.recordDecision(outcome.result)
       this.#resolve(anchor, id)
     })
@@ -90,7 +90,7 @@ export class RecordFinisher {
 
   /** After a failure, the next tick finds the record again. */
   #resolve(anchor: Anchor, id: TransactionId): void {
-    const record = anchor.record(id)
+    const record = anchor.state.transactions.record(id)
     if (record === undefined || record.state === 'pending') return void this.#adopted.delete(id)
     const { state, stamp, chains, others } = record
     const committed = state === 'committed'
@@ -143,7 +143,7 @@ export class RecordFinisher {
     })
     this.#forgetting.add(anchor.group)
     // If FORGET is lost, a later tick finds the records and resolves them again.
-    anchor.propose(command, () => {
+    submitAt(anchor, command, () => {
       this.#forgetting.delete(anchor.group)
       const isFull = records.length < resolved.size && transactions.length > FORGET_BATCH_MAX / 2
       for (const { id } of records) resolved.delete(id)

@@ -2,6 +2,7 @@ import { assert } from '../../base/platform/assert.ts'
 import {
   type Command,
   decodeCommand,
+  encodeCommand,
   type Operation,
   operationTypeOf
 } from '../../base/protocol/command.ts'
@@ -322,5 +323,9 @@ function applyDecision(
 ): void {
   assert(state !== undefined, 'the transaction refers to a missing group')
   const { index, term } = state.applied
-  state.apply(index + 1, term, encodeBody(state.time, [decisionCommand(id, operation)]))
+  state.apply(
+    index + 1,
+    term,
+    encodeBody(state.time, [encodeCommand(decisionCommand(id, operation))])
+  )
 }

@@ -4,16 +4,15 @@ import type { LogId } from '../../base/protocol/ids.ts'
 import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
 import { fitsRound, ROUND_WEIGHT_MAX, weightOf } from '../../base/protocol/round.ts'
 import type { Part, TransactionId } from '../../base/protocol/transaction.ts'
-import type { Replica } from '../replication/replica.ts'
 import type { Transact } from '../replication/replies.ts'
 import { keyText } from '../state/rows/row-keys.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
-import type { OutcomeCallback } from './steps.ts'
+import type { Anchor, OutcomeCallback } from './steps.ts'
 
 /** A transaction from its arrival at the coordinator until its answer. */
 export interface Queued {
   readonly command: Transact
-  readonly anchor: Replica
+  readonly anchor: Anchor
   /** Set if the client has sent this write, which `command` has as its only step. */
   readonly singleWrite: Command | undefined
   /** Of the caller, and of its retries. */

@@ -1,23 +1,23 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import {
-  type Command,
-  encodeCommand,
-  type Operation,
-  operationBytes
-} from '../../base/protocol/command.ts'
+import { type Command, type Operation, operationBytes } from '../../base/protocol/command.ts'
 import type { GroupId, LogId } from '../../base/protocol/ids.ts'
 import { transferMsMax } from '../../base/protocol/limits.ts'
 import { type AbortReason, type Ballot, isYes, type Vote } from '../../base/protocol/result.ts'
 import { ROUND_SEQS } from '../../base/protocol/round.ts'
 import type { Chain, DecidedMember, Member, RoundStepOf } from '../../base/protocol/round-steps.ts'
 import { isRangeCheck, type Part, type TransactionId } from '../../base/protocol/transaction.ts'
-import type { Replica } from '../replication/replica.ts'
 import type { TransactionCounts } from './counts.ts'
 import type { RecordFinisher } from './record-finisher.ts'
 import type { RoundId } from './round-ids.ts'
 import type { Queued } from './round-queue.ts'
-import { abortReasonOf, anchorOf, type CommandOutcome, type StepDeps, submitAt } from './steps.ts'
+import {
+  type Anchor,
+  abortReasonOf,
+  type CommandOutcome,
+  type StepDeps,
+  submitAt
+} from './steps.ts'
 
 /*
  * One round of two-phase commit with presumed abort (docs/contributing/internals.md).
@@ -84,7 +84,7 @@ export class Round {
   readonly id: TransactionId
   readonly chains: readonly RunningChain[]
   /** The partition that stores the record. */
-  readonly anchor: Replica
+  readonly anchor: Anchor
   /** An index of the anchor from before the round. */
   readonly knownApplied: number
   readonly startedAt: number
@@ -146,7 +146,7 @@ export class Round {
       const known = Math.max(knownApplied, this.#deps.knownAppliedOf(group))
       const command = this.#command(this.id.seq + ROUND_SEQS - 1, known, operation)
       const sender = priority ? this.#deps.unthrottled : this.#deps
-      sender.send(group, encodeCommand(command), timeoutMs, (outcome) =>
+      sender.send(group, command, timeoutMs, (outcome) =>
         this.#onAnswer(log, this.#ballotsIn(outcome))
       )
     }
@@ -245,7 +245,7 @@ export class Round {
       this.#onDecided(running, outcome)
     })
     announce()
-    this.#deps.finisher.onDeciding(anchorOf(this.anchor))
+    this.#deps.finisher.onDeciding(this.anchor)
   }
 
   #onDecided(running: readonly RunningChain[], outcome: CommandOutcome): void {
@@ -289,7 +289,7 @@ export class Round {
     this.#awaited++
     const { group } = parts[0] as Resolution[number]
     const command = this.#command(this.id.seq, 0, { type: 'resolve-round', stamp, parts })
-    this.#deps.send(group, encodeCommand(command), this.#deps.stepMs(), (outcome) => {
+    this.#deps.send(group, command, this.#deps.stepMs(), (outcome) => {
       const isDone = outcome.type === 'result' && outcome.result.type === 'done'
       const byGroup = isDone ? undefined : Map.groupBy(parts, (part) => part.group)
       // The partitions may no longer share a log, or one of them is busy.
@@ -306,8 +306,7 @@ export class Round {
     this.#deps.counts.resolvedMs.observe(this.#endPhase())
     const isKnown = this.chains.every(({ outcome }) => outcome !== 'unknown')
     // Otherwise the finisher finds the record, and sends RESOLVE again.
-    if (isKnown && !this.#isUnresolved)
-      this.#deps.finisher.onResolved(anchorOf(this.anchor), this.id)
+    if (isKnown && !this.#isUnresolved) this.#deps.finisher.onResolved(this.anchor, this.id)
     this.#listener.onEnded()
   }
 

@@ -1,18 +1,17 @@
-import { ByteReader } from '../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter } from '../../base/protocol/bytes.ts'
 import {
   type Command,
   type DecisionType,
-  decodeCommand,
   encodeCommand,
   type Operation
 } from '../../base/protocol/command.ts'
+import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { RangeCheck } from '../../base/protocol/range-check.ts'
 import { type AbortReason, RESULT, type Result } from '../../base/protocol/result.ts'
 import type { TransactionId } from '../../base/protocol/transaction.ts'
 import type { Replica } from '../replication/replica.ts'
-import type { ReplyContent, Responder } from '../replication/replies.ts'
-import type { TransactionRecord } from '../state/two-phase-commit/transaction-records.ts'
+import { ok, type ReplyContent, type Responder, rejected, unknown } from '../replication/replies.ts'
 
 // How the steps of two-phase commit are sent, and what their answers mean.
 
@@ -35,19 +34,14 @@ export type CommandOutcome =
 /** Called exactly once. */
 export type OutcomeCallback = (outcome: CommandOutcome) => void
 
-/** The local leader of the group that holds a transaction's record. */
-export interface Anchor {
-  readonly group: GroupId
-  /** The current term if the replica leads, otherwise 0. */
-  readonly term: number
-  record(id: TransactionRecord['id']): TransactionRecord | undefined
-  records(): Iterable<TransactionRecord>
-  propose(command: Uint8Array, onOutcome: OutcomeCallback): void
+/** The local leader of the partition that stores a decision. */
+export interface Anchor extends Pick<Replica, 'group' | 'state' | 'submitterOf'> {
+  readonly log: Pick<Replica['log'], 'group' | 'commitMs' | 'states'>
 }
 
 /** Sends a command to a group's leader, with retries, keeping the command's `session` and `seq`. */
 export interface CommandSender {
-  send(group: GroupId, command: Uint8Array, timeoutMs: number, onOutcome: OutcomeCallback): void
+  send(group: GroupId, command: Command, timeoutMs: number, onOutcome: OutcomeCallback): void
 }
 
 export interface StepSender extends CommandSender {
@@ -65,41 +59,8 @@ export interface StepDeps extends StepSender {
   verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void
 }
 
-class ReplicaAnchor implements Anchor {
-  readonly replica: Replica
-
-  constructor(replica: Replica) {
-    this.replica = replica
-  }
-
-  get group(): GroupId {
-    return this.replica.group
-  }
-
-  get term(): number {
-    return this.replica.raft.isLeader ? this.replica.term : 0
-  }
-
-  record(id: Parameters<Anchor['record']>[0]): ReturnType<Anchor['record']> {
-    return this.replica.state.transactions.record(id)
-  }
-
-  records(): ReturnType<Anchor['records']> {
-    return this.replica.state.transactions.records()
-  }
-
-  propose(command: Uint8Array, done: OutcomeCallback): void {
-    submitAt(this.replica, decodeCommand(command), done, command)
-  }
-}
-
 /** Proposes a command of the coordinator, without waiting for any predecessors that it names. */
-export function submitAt(
-  replica: Replica,
-  command: Command,
-  done: OutcomeCallback,
-  bytes = encodeCommand(command)
-): void {
+export function submitAt(anchor: Anchor, command: Command, done: OutcomeCallback): void {
   let isAnswered = false
   let result: Result | undefined
   const responder: Responder = {
@@ -114,11 +75,29 @@ export function submitAt(
   const onResult = (own: Result): void => {
     result = own
   }
-  const submit = replica.submitterOf(command)
-  submit({ bytes, command, responder, submit, onResult })
+  const submit = anchor.submitterOf(command)
+  submit({ bytes: encodeCommand(command), command, responder, submit, onResult })
 }
 
-export const anchorOf = (replica: Replica): Anchor => new ReplicaAnchor(replica)
+export function replyFor(outcome: CommandOutcome): ReplyContent {
+  switch (outcome.type) {
+    case 'result': {
+      const writer = new ByteWriter(64)
+      RESULT.write(writer, outcome.result)
+      return ok(outcome.applied, writer.finish())
+    }
+    case 'refused':
+      return rejected(outcome.code as Code | RoutingCode, outcome.message, {
+        waitMs: outcome.waitMs,
+        applied: outcome.applied ?? 0
+      })
+    default:
+      return unknown(
+        'the coordinator lost leadership before the outcome was confirmed; the transaction may ' +
+          'or may not be committed'
+      )
+  }
+}
 
 function outcomeOfReply(reply: ReplyContent, result: Result | undefined): CommandOutcome {
   const { outcome, code, message, waitMs, body, applied } = reply
@@ -143,12 +122,12 @@ export function clientOutcome(outcome: CommandOutcome): CommandOutcome {
   return { type: 'unknown' }
 }
 
-/** Encodes an idempotent command that any node may send. */
+/** An idempotent command that any node may send. */
 export function decisionCommand(
   { session, seq }: TransactionId,
   operation: Extract<Operation, { type: DecisionType }>
-): Uint8Array {
-  return encodeCommand({ session, seq, ackedUpTo: 0, knownApplied: 0, operation })
+): Command {
+  return { session, seq, ackedUpTo: 0, knownApplied: 0, operation }
 }
 
 /**

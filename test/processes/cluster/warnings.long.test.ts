@@ -1,14 +1,10 @@
-import { execFile } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import process from 'node:process'
-import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ClusterStatus, NodeStatus } from '../../../src/base/protocol/inspection/api.ts'
 import { MERGE_SYNC_MS_MAX } from '../../../src/core/placement/log-changes/merge-trial.ts'
 import { runCommand } from '../../support/processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
-import { releasedBuilds } from '../../support/processes/released.ts'
 
 // Six nodes in three zones. The status, the waits and the metrics must agree on what is wrong.
 
@@ -16,7 +12,6 @@ const NAMES = ['a1', 'a2', 'b1', 'b2', 'c1', 'c2']
 const MEMBER_PROGRAM = new URL('./slow-syncs.ts', import.meta.url).href
 const SOON = { timeout: 30_000, interval: 500 }
 const sandbox = new NodeSandbox()
-const releases = releasedBuilds()
 let seed: string
 let urls: readonly string[]
 let ids: readonly string[]
@@ -89,13 +84,6 @@ test('a slow disk is named, leads nothing, and blocks merges but no wait', async
   expect(status).toContain(reason)
   expect(await keymesh('cluster plan')).toContain(reason)
   expect(await metric('changes_blocked{work="merge"}')).toContain(2)
-})
-
-test('released commands read that status', async () => {
-  for (const { program } of releases) {
-    const run = promisify(execFile)(process.execPath, [program, 'status', '--seed', seed])
-    expect((await run).stdout).toMatch(/^healthy/)
-  }
 })
 
 test('the logs merge once the disk has recovered', async () => {

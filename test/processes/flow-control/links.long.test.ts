@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
 import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
 import type * as Client from '../../../src/client/index.ts'
-import { releasedBuild } from '../../support/processes/released.ts'
+import { LATEST_RELEASE, releasedBuild } from '../../support/processes/released.ts'
 import { LimitedCluster, MIB, PATIENT_MS } from './limited-cluster.ts'
 import { openResponse, type Pace, receive, slowLink } from './readers.ts'
 
@@ -13,12 +13,7 @@ const KEYS = Array.from({ length: 8 }, (_, i) => `large:${i}`)
 const FAST = Number.POSITIVE_INFINITY
 const MODULES = [
   ['this version', new URL('../../../dist/client/index.js', import.meta.url).href],
-  ['version 1', releasedBuild(1)?.module('client/index.js')],
-  ['version 2', releasedBuild(2)?.module('client/index.js')],
-  ['version 3', releasedBuild(3)?.module('client/index.js')],
-  ['version 4', releasedBuild(4)?.module('client/index.js')],
-  ['version 5', releasedBuild(5)?.module('client/index.js')],
-  ['version 6', releasedBuild(6)?.module('client/index.js')]
+  ['the previous release', releasedBuild(LATEST_RELEASE)?.module('client/index.js')]
 ].filter((entry): entry is [string, string] => entry[1] !== undefined)
 
 const portOf = (address: string): number => Number(/\/tcp\/(\d+)/.exec(address)?.[1])

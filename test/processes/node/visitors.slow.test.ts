@@ -134,7 +134,7 @@ test("a visitor cannot leave, await or commit with another's lock", async () => 
   const calls: readonly CallOperation[] = [
     { kind: 'await-grant', key, isInternal: true, number: ticket },
     { kind: 'mutate-lock', operation: { type: 'leave', key, isInternal: true, ticket } },
-    { kind: 'transact', checks, writes: [{ type: 'put', key, value }], inOrder: false }
+    { kind: 'transact', checks, writes: [{ type: 'put', key, value }] }
   ]
   for (const operation of calls)
     expect(await call(bob, operation), operation.kind).toMatchObject({ failure: FORBIDDEN })

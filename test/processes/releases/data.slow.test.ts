@@ -42,7 +42,6 @@ test.for(RELEASES)('the data directories of version %i open', async (version, { 
   await after.restartExited()
   const { partitions } = await after.status(0)
   expect(new Set(partitions.map(({ log }) => log)).size).toBe(options.logs)
-  await withSampleData(old, after.nodes[0], (data) => data.check(token))
   await withSampleData(CURRENT_BUILD, after.nodes[0], async (data) => {
     const checkAll = async (): Promise<void> => {
       await data.check(token)

@@ -81,7 +81,7 @@ describe.skipIf(isMissing)('from the latest release', () => {
       seed,
       ...LONG_TIMEOUT
     ])
-    expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 6.*\(too_few_nodes\)/)])
+    expect([code, stderr]).toEqual([1, expect.stringMatching(/runs version 7.*\(too_few_nodes\)/)])
   })
 
   longTest('the node is rolled back under load', async () => {
@@ -138,7 +138,7 @@ test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2, 3, 4, 5, 6]))(
     expect(await request(url, 'POST /v1/cluster/upgrade')).toMatchObject([
       200,
       null,
-      expect.stringContaining('"clusterVersion":7')
+      expect.stringContaining('"clusterVersion":8')
     ])
     expect(await readAll(url)).toEqual(written)
     await request(url, 'POST /v1/kv/hits/increment', { by: 1 })

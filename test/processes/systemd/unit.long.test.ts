@@ -156,5 +156,5 @@ test('the previous release is upgraded, node by node', { timeout: TIMEOUT_MS }, 
   for (const [i, machine] of machines.entries())
     await machine.shell(AS_ADMIN + update.replace('10.0.0.1', `10.0.0.${i + 1}`))
   const finish = `${AS_ADMIN}keymesh cluster upgrade && keymesh get app/kept`
-  expect(await first.shell(finish)).toMatch(/at version 7.*value/s)
+  expect(await first.shell(finish)).toMatch(/at version 8.*value/s)
 })

@@ -32,7 +32,7 @@ test('a transaction waits for its rate before it locks keys, and not while it ho
   const lock = { kind: 'lock-set', group: 1, request: { type: 'acquire', ...set } } as const
   const reads = keys.map((key) => ({ kind: 'get', key, consistency: 'strong' }) as const)
   const writes = keys.map((key) => ({ type: 'delete', key }) as const)
-  const commit = { kind: 'transact', checks: [], writes, inOrder: false, priority } as const
+  const commit = { kind: 'transact', checks: [], writes, priority } as const
   for (const code of ['ok', 'overloaded']) {
     const codes = [lock, ...reads, commit].map((call) => secured.codeOf(ada, call))
     expect(codes).toEqual([code, code, code, code])

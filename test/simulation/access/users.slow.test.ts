@@ -53,7 +53,7 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
   const key = utf8(`${prefix}k`)
   const tagged = utf8(`${prefix}{t}`)
   const own = { type: 'put', key: utf8('ada/own'), value } as const
-  const transact = { kind: 'transact', checks: [], writes: [own], inOrder: false } as const
+  const transact = { kind: 'transact', checks: [], writes: [own] } as const
   const scan = {
     ...spanOfPrefix(utf8(prefix)),
     reverse: false,
@@ -153,7 +153,7 @@ test("a user cannot read or disturb another user's session", () => {
   const secured = new SecuredCluster('sessions').enable()
   const [ada, bob] = [secured.connect('ada'), secured.connect('bob')]
   const writes = [{ type: 'increment', key: utf8('bob/{x}'), by: 42 }] as const
-  secured.call(bob, { kind: 'transact', checks: [], writes, inOrder: false })
+  secured.call(bob, { kind: 'transact', checks: [], writes })
   const group = groupOfPartition(partitionOf(utf8('x'), 2))
   const query = { kind: 'outcome', of: { session: bob.session, seq: 1, anchor: group } } as const
   expect(secured.call(bob, query)).toMatchObject({ result: { type: 'ended', committed: true } })

@@ -103,7 +103,7 @@ test('a backup omits leased keys, also one that an earlier backup has', async ()
     call({ kind: 'mutate-lock', operation: { type: 'acquire', ...spec } })
   ).result
   const checks = [{ type: 'lock', ...lock, token, leasedKey: lock.key }] as const
-  call({ kind: 'transact', checks, writes: [put('leader', 'a')], inOrder: false })
+  call({ kind: 'transact', checks, writes: [put('leader', 'a')] })
   const release = () =>
     call({ kind: 'mutate-lock', operation: { type: 'release', ...lock, token } })
   const chains = [[full, await backUp(cluster, [full])], [await backUp(cluster, [], release)]]

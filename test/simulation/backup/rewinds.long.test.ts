@@ -52,7 +52,7 @@ class Fixture {
 
   write(text: string): void {
     const writes = KEYS.map((key) => put(key, text))
-    const call: CallOperation = { kind: 'transact', checks: [], writes, inOrder: false }
+    const call: CallOperation = { kind: 'transact', checks: [], writes }
     const outcome = awaitResult(this.cluster, (done) => this.router.call(call, OPTIONS, done))
     expect(outcome).toMatchObject({ ok: true })
   }

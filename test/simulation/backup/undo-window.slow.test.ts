@@ -13,8 +13,7 @@ import type { Simulation } from '../../../src/testing/api.ts'
 import { simulate } from '../../../src/testing/simulate.ts'
 import { HOUR_MS } from '../../support/backup/snapshot-fixture.ts'
 import { toArray } from '../../support/files/workload.ts'
-import { LOG_COUNTS, ONE_NODE, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
-import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
+import { LOG_COUNTS } from '../../support/simulation/program.ts'
 import { restoreToMoment } from './moment-fixture.ts'
 import { type UndoOptions, undoWindow, windowOf } from './undo-fixture.ts'
 
@@ -96,16 +95,6 @@ async function undoOneInstant(kv: KeyMesh): Promise<void> {
 
 for (const logs of LOG_COUNTS)
   scenario(`transactions of one instant are told apart, in ${logs} logs`, undoOneInstant, logs)
-
-test('transactions that the protocol of version 6 commits are told apart too', async () => {
-  const options = { ...ONE_NODE, logs: PARTITIONS, history: { historyMs: HOUR_MS } }
-  const beforeBoot = ({ nodes }: SimulatedCluster): void => {
-    for (const node of nodes) node.initialClusterVersion = 6
-  }
-  await runProgram('version 6', { ...options, beforeBoot }, ({ clients: [kv] }) =>
-    undoOneInstant(kv)
-  )
-})
 
 scenario('an interrupted undo goes on, although values recur', async (kv) => {
   await set(kv, 0, 'a', 'b', 'c')

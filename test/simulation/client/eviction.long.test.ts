@@ -3,11 +3,11 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { CLOSED_MS_MIN } from '../../../src/core/state/sessions/sessions.ts'
 import { GROUP, Tables } from '../../support/server/tables-fixture.ts'
-import { keyIn, LOG_COUNTS, PARTITIONS, runProgram } from '../../support/simulation/program.ts'
+import { keyIn, LOG_COUNTS, runProgram } from '../../support/simulation/program.ts'
 
 const TABS = 24
 
-const SHAPES = [...LOG_COUNTS.map((logs) => ({ logs })), { logs: PARTITIONS, version: 6 }]
+const SHAPES = LOG_COUNTS.map((logs) => ({ logs }))
 
 test.each(SHAPES)('clients go on after their sessions are evicted, with %o', async (shape) => {
   const options = { ...shape, stateLimits: { sessionsMax: 20 } }
@@ -33,12 +33,8 @@ test.each(SHAPES)('clients go on after their sessions are evicted, with %o', asy
 })
 
 // The session of the rounds takes the place of one client's.
-test.each([
-  { version: 7, inOrder: false, kept: 8 },
-  { version: 6, inOrder: false, kept: 9 },
-  { version: 6, inOrder: true, kept: 9 }
-])('an evicted commit never runs again, with %o', ({ version, inOrder, kept }) => {
-  const shape = { nodes: 6, replicas: 3, partitions: 4, logs: 4, version }
+test('an evicted commit never runs again', () => {
+  const shape = { nodes: 6, replicas: 3, partitions: 4, logs: 4 }
   const tables = new Tables({ ...shape, stateLimits: { sessionsMax: 20 } }, false)
   const { cluster } = tables
   const groups = [GROUP, GROUP + 1]
@@ -47,15 +43,13 @@ test.each([
     const writes = [{ type: 'increment', key: keyOf(group), by: 1 }] as const
     return { group, knownApplied: 0, checks: [], writes }
   })
-  const commits = Array.from({ length: 12 }, () =>
-    tables.command({ type: 'transact', inOrder, parts })
-  )
+  const commits = Array.from({ length: 12 }, () => tables.command({ type: 'transact', parts }))
   const sendAll = () => commits.flatMap((commit) => tables.send('', commit))
   expect(sendAll()).toEqual(commits.map(() => 'ok'))
   expect(tables.server.transactions.counts.twoPhase).toBe(12)
   tables.leader.kill()
   cluster.run(2 * CLOSED_MS_MIN)
-  expect(sendAll()).toEqual(commits.map((_, i) => (i < kept ? 'ok' : 'session_expired')))
+  expect(sendAll()).toEqual(commits.map((_, i) => (i < 8 ? 'ok' : 'session_expired')))
   cluster.run(2_000)
   for (const group of groups) {
     for (const { state } of cluster.nodes.flatMap(

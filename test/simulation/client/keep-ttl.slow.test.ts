@@ -86,9 +86,8 @@ test.each(LOG_COUNTS)('a leased key keeps its lease: %i logs', async (logs) => {
   })
 })
 
-test('keepTtl is refused with ttl or lease, and before the upgrade', async () => {
-  const options = { ...ONE_NODE, version: 6 }
-  await runProgram('refusals', options, async ({ clients: [kv], cluster }) => {
+test('keepTtl is refused with ttl or lease', async () => {
+  await runProgram('refusals', ONE_NODE, async ({ clients: [kv] }) => {
     await using lease = await kv.lock(KEY)
     const calls = (options: object) => [
       () => kv.put(KEY, 1, options),
@@ -104,16 +103,6 @@ test('keepTtl is refused with ttl or lease, and before the upgrade', async () =>
       expect(await errorOf(call())).toEqual(refusal('invalid_argument', 'keepTtl must be'))
     const leased = await errorOf(kv.put(KEY, 1, { ...KEEP, lease }))
     expect(leased).toEqual(refusal('invalid_argument', 'keepTtl and lease'))
-    for (const call of calls(KEEP))
-      expect(await errorOf(call())).toEqual(refusal('too_few_nodes', 'node1 runs version 6'))
-    for (const node of cluster.nodes) {
-      node.kill(false)
-      node.version = 7
-      node.boot()
-    }
-    await kv.has(KEY)
-    for (const call of calls(KEEP))
-      expect(await errorOf(call())).toEqual(refusal('too_few_nodes', 'cluster version 7'))
     expect(await kv.getMany([KEY, OTHER])).toEqual([undefined, undefined])
     await kv.put(KEY, 1, { keepTtl: false, ttl: 5 })
   })

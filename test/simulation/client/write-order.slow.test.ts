@@ -1,6 +1,5 @@
 import { queryObjects } from 'node:v8'
 import { expect, test } from 'vitest'
-import { PREDECESSORS_SINCE } from '../../../src/base/protocol/command.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { KeyMesh, Lock } from '../../../src/client/api/api.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
@@ -16,9 +15,7 @@ import {
 const ONE_LOG = { ...ONE_NODE, logs: 1 }
 const LARGE = 'x'.repeat(300_000)
 const upTo = (count: number): number[] => Array.from({ length: count }, (_, i) => i + 1)
-const SHAPES = LOG_COUNTS.flatMap((logs) =>
-  [PREDECESSORS_SINCE - 1, PREDECESSORS_SINCE].map((version) => ({ logs, version }))
-)
+const SHAPES = LOG_COUNTS.map((logs) => ({ logs }))
 
 function expectRising(results: readonly { readonly revision?: number }[]): void {
   const revisions = results.map(({ revision }) => revision as number)
@@ -154,12 +151,12 @@ test('the writes of a key keep their order and their pipelining across a failove
 })
 
 test('a write that waits obeys its own timeout and signal, and delays no other key', async () => {
-  const options = { ...ONE_LOG, version: PREDECESSORS_SINCE - 1 }
-  await runProgram('waiting', options, async (program) => {
+  await runProgram('waiting', ONE_LOG, async (program) => {
     const [kv] = program.clients
     await moveAway(program, 1_000)
     const aborter = new AbortController()
-    const first = kv.put('key', 1)
+    // The later writes wait while it reads.
+    const first = kv.txn({ ops: [{ get: 'key' }, { put: 'key', value: 1 }] })
     const late = errorOf(kv.put('key', 2, { timeout: 300 }))
     const aborted = errorOf(kv.put('key', 3, { signal: aborter.signal }))
     const last = kv.increment('key')
@@ -169,8 +166,9 @@ test('a write that waits obeys its own timeout and signal, and delays no other k
     const other = kv.put('other', 1)
     expect(await late).toMatchObject({ code: 'unavailable', message: /an earlier write/ })
     expect(program.runtime.now() - start).toBeLessThan(400)
-    await Promise.all([first, other])
+    await other
     expect(program.runtime.now() - start).toBeLessThan(1_500)
+    await first
     expect(await last).toMatchObject({ value: 2 })
   })
 })
@@ -209,8 +207,7 @@ test('the writes of one callback keep their order', async () => {
 })
 
 test('close waits for the writes that wait', async () => {
-  const options = { ...ONE_LOG, version: PREDECESSORS_SINCE - 1 }
-  await runProgram('close', options, async ({ clients: [kv, other] }) => {
+  await runProgram('close', ONE_LOG, async ({ clients: [kv, other] }) => {
     const puts = Promise.all(upTo(5).map((i) => kv.put('key', i)))
     await Promise.all([kv.close(), puts])
     expect(await other.get('key')).toBe(5)
@@ -375,30 +372,27 @@ test('transactions across logs keep their order while leaders change', async () 
   })
 })
 
-test.each([PREDECESSORS_SINCE - 1, PREDECESSORS_SINCE])(
-  'the default timeout counts from the last progress on the key, in version %i',
-  async (version) => {
-    await runProgram('turns', { ...THREE_LOGS, version }, async ({ connect, runtime }) => {
-      const kv = await connect('hasty', 300)
-      const start = runtime.now()
-      // They take turns, because each reads a key that the one before has written.
-      const both = [{ increment: TOTAL }, { get: OTHER_TOTAL }, { increment: OTHER_TOTAL }] as const
-      const calls = upTo(200).map(async (i) => {
-        const outcome = await kv.txn({ ops: [...both, orderOf(i)] })
-        return outcome.committed ? outcome.results[0] : { value: 0 }
-      })
-      const behindLast = kv.put('order/200', 'last')
-      const limited = errorOf(kv.increment(TOTAL, 1, { timeout: 300 }))
-      expect((await Promise.all(calls)).map(({ value }) => value)).toEqual(upTo(200))
-      expect(runtime.now() - start).toBeGreaterThan(600)
-      expect(await behindLast.then(() => kv.get('order/200'))).toBe('last')
-      expect(await limited).toMatchObject({ code: 'overloaded' })
+test('the default timeout counts from the last progress on the key', async () => {
+  await runProgram('turns', THREE_LOGS, async ({ connect, runtime }) => {
+    const kv = await connect('hasty', 300)
+    const start = runtime.now()
+    // They take turns, because each reads a key that the one before has written.
+    const both = [{ increment: TOTAL }, { get: OTHER_TOTAL }, { increment: OTHER_TOTAL }] as const
+    const calls = upTo(200).map(async (i) => {
+      const outcome = await kv.txn({ ops: [...both, orderOf(i)] })
+      return outcome.committed ? outcome.results[0] : { value: 0 }
     })
-  }
-)
+    const behindLast = kv.put('order/200', 'last')
+    const limited = errorOf(kv.increment(TOTAL, 1, { timeout: 300 }))
+    expect((await Promise.all(calls)).map(({ value }) => value)).toEqual(upTo(200))
+    expect(runtime.now() - start).toBeGreaterThan(600)
+    expect(await behindLast.then(() => kv.get('order/200'))).toBe('last')
+    expect(await limited).toMatchObject({ code: 'overloaded' })
+  })
+})
 
 test('progress on other keys does not prolong the writes of an unavailable key', async () => {
-  const options = { logs: 3, replicas: 1, version: PREDECESSORS_SINCE - 1 }
+  const options = { logs: 3, replicas: 1 }
   await runProgram('stuck', options, async ({ cluster, clients: [kv], runtime }) => {
     const group = groupOfPartition(3)
     cluster.nodes.find(({ server }) => server?.nodeReplicas.get(group)?.isLeader)?.kill()
@@ -423,18 +417,18 @@ test('progress on other keys does not prolong the writes of an unavailable key',
 const BOTH_TOTALS = [{ increment: TOTAL }, { increment: OTHER_TOTAL }] as const
 
 test('writes that wait are not sent when they are aborted with their predecessor', async () => {
-  const shape = { ...THREE_LOGS, version: PREDECESSORS_SINCE - 1 }
-  await runProgram('abort all', shape, async (program) => {
+  await runProgram('abort all', THREE_LOGS, async (program) => {
     const [kv] = program.clients
     await moveAway(program, 20)
+    // They take turns, because each reads a key that the one before has written.
+    const ops = [{ get: TOTAL }, ...BOTH_TOTALS]
     const aborters = upTo(100).map(() => new AbortController())
-    const calls = aborters.map(({ signal }) => errorOf(kv.batch(BOTH_TOTALS, { signal })))
+    const calls = aborters.map(({ signal }) => errorOf(kv.txn({ ops }, { signal })))
     const last = kv.put(TOTAL, 'last')
     for (const aborter of aborters) aborter.abort('enough')
-    const [sent, ...waiting] = await Promise.all(calls)
-    expect(sent).toMatchObject({ code: 'unknown_outcome' })
-    expect(waiting).toEqual(upTo(99).map(() => 'enough'))
+    expect(await Promise.all(calls)).toEqual(upTo(100).map(() => 'enough'))
     await last
+    expect(await kv.getMany([TOTAL, OTHER_TOTAL])).toEqual(['last', undefined])
   })
 })
 

@@ -285,7 +285,7 @@ test('open transactions are listed with the requests that they block', async () 
     (await inspect((survey) => readTransactions(survey, 9, display))).transactions
   call(acquire('c', '', true))
   for (const { disk } of cluster.nodes) disk.syncDelayMs = 400
-  send({ kind: 'transact', checks: [], writes: [put('a'), put('b')], inOrder: false })
+  send({ kind: 'transact', checks: [], writes: [put('a'), put('b')] })
   cluster.runTo(2_000, () =>
     [...server.nodeReplicas.replicas()].some(({ state }) => state.transactions.counts.parts > 0)
   )
@@ -392,7 +392,7 @@ test('locks are listed with their limits and leased keys', async () => {
   const checks = [
     { type: 'lock', ...lock, token: granted.result.token, leasedKey: lock.key }
   ] as const
-  call({ kind: 'transact', checks, writes: [put('s')], inOrder: false })
+  call({ kind: 'transact', checks, writes: [put('s')] })
   const { locks } = await inspect((survey) => readLocks(survey, ALL_LOCKS, DISPLAY))
   expect(locks).toMatchObject([{ holders: [{ limit: 2, leasedKeys: 1 }] }])
 })

@@ -7,7 +7,6 @@ import {
 } from '../../../src/base/protocol/cluster-map.ts'
 import type { OperatorChange } from '../../../src/base/protocol/cluster-operation.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
 import { computePlan } from '../../../src/core/placement/status/preview.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
@@ -118,7 +117,6 @@ longTest('a weight moves leaders and replicas, and survives a restart of its nod
   const map = mapOf(cluster)
   expect(map.nodes.map(({ weight }) => weight)).toEqual([2, 0.25, undefined, undefined])
   expect(decodeClusterMap(encodeClusterMap(map))).toEqual(map)
-  expect(encodeClusterMap(mapFor(2, map))[0]).toBe(2)
   expect(missingKeys(cluster, 20)).toEqual([])
 })
 

@@ -178,7 +178,7 @@ function unlock(fixture: RecoveryFixture, client: SimulatedClient, token: number
 function fenced(fixture: RecoveryFixture, client: SimulatedClient, token: number): string {
   const checks = [{ type: 'lock', ...JOB, token }] as const
   const writes = [{ type: 'put', key: JOB.key, value: utf8(`by ${token}`) }] as const
-  const outcome = fixture.call(client, { kind: 'transact', checks, writes, inOrder: false })
+  const outcome = fixture.call(client, { kind: 'transact', checks, writes })
   if (!outcome.ok) return outcome.failure.code
   if (outcome.kind !== 'transact') return outcome.kind
   return outcome.decision.type === 'aborted' ? String(outcome.decision.why) : outcome.decision.type
@@ -344,7 +344,7 @@ function stopBeforeFlush() {
   fixture.run(3_000)
   for (const key of keys) expect(fixture.put(old, key, 'logged')).toBeGreaterThan(0)
   const writes = keys.map((key) => ({ type: 'put', key: utf8(key), value: utf8('all') }) as const)
-  expect(fixture.call(old, { kind: 'transact', checks: [], writes, inOrder: false }).ok).toBe(true)
+  expect(fixture.call(old, { kind: 'transact', checks: [], writes }).ok).toBe(true)
   fixture.run(30)
   for (const node of fixture.nodes) node.kill()
   return { fixture, keys }

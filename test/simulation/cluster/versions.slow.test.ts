@@ -1,17 +1,14 @@
 import { expect, test } from 'vitest'
-import { COUNTER } from '../../../src/base/protocol/attributes.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../src/base/protocol/command.ts'
 import { decodeFrame } from '../../../src/base/protocol/frame.ts'
 import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import { decodeRead } from '../../../src/base/protocol/read.ts'
-import { decodeReply, encodeRequest, type Request } from '../../../src/base/protocol/request.ts'
+import { encodeRequest, type Request } from '../../../src/base/protocol/request.ts'
 import {
   changeCluster,
   type PlacementStatusOutcome
 } from '../../../src/client/operations/cluster/cluster-admin.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
@@ -46,14 +43,14 @@ const MAP_REQUEST: Request = {
   body: new Uint8Array(0)
 }
 
-test('a node serves all older clients and clients one version ahead', () => {
+test('a node serves the clients that are at most one version apart', () => {
   const sim = new Simulator('clients of all versions')
   const network = new SimulatedNetwork(sim)
   const node = new SimulatedNode(sim, network, {
     name: 'node1',
     seeds: [],
     formation: { bootstrap: true, expect: 1, partitions: 4, replicas: 1 },
-    version: 7,
+    version: 8,
     limits: {},
     onFatal: (_, fault) => {
       throw fault
@@ -61,7 +58,7 @@ test('a node serves all older clients and clients one version ahead', () => {
   })
   node.boot()
   sim.runUntil(5_000)
-  const replies = [1, 2, 6, 7, 8, 9].map((version) => {
+  const replies = [1, 6, 7, 8, 9, 10].map((version) => {
     const process = sim.spawn(`client${version}`)
     const transport = network.endpoint(process, process.name, 'client', '')
     const answers: unknown[] = []
@@ -79,8 +76,16 @@ test('a node serves all older clients and clients one version ahead', () => {
     sim.runUntil(sim.now + 2_000)
     return answers
   })
-  expect(replies.slice(0, 5)).toEqual([1, 2, 6, 7, 7].map((version) => [version, 'a map']))
-  expect(replies[5]).not.toContain('a map')
+  expect(replies.map((answers) => answers.includes('a map'))).toEqual([
+    false,
+    false,
+    true,
+    true,
+    true,
+    false
+  ])
+  // A client that is refused learns the node's version, and so can say that it needs an update.
+  expect(replies.map(([version]) => version)).toEqual(Array(6).fill(8))
 })
 
 /** Restarts `node` with `version`. */
@@ -115,7 +120,7 @@ function load(cluster: SimulatedCluster): () => { failed: readonly string[]; wri
 const versionOf = ({ server }: SimulatedNode): number | undefined =>
   server?.membership.map?.clusterVersion
 
-const UPGRADE = { type: 'upgrade', version: 7 } as const
+const UPGRADE = { type: 'upgrade', version: 8 } as const
 
 /** Returns the leader of the system group. */
 const leaderOf = ({ nodes }: SimulatedCluster): SimulatedNode | undefined =>
@@ -129,39 +134,39 @@ function upgradeEntry({ sim }: SimulatedCluster): Uint8Array {
 }
 
 test('a new cluster starts at the highest version that all nodes support', () => {
-  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([7, 7, 7])
-  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 6 })
+  expect(startCluster('all new', 3, 0).nodes.map(versionOf)).toEqual([8, 8, 8])
+  const mixed = new SimulatedCluster(new Simulator('one is old'), { ...SMALL, version: 7 })
   for (const node of mixed.nodes.slice(0, 2)) node.version = undefined
   mixed.boot()
   expect(mixed.runTo(20_000, () => mixed.isHealthy)).toBe(true)
-  expect(mixed.nodes.map(versionOf)).toEqual([6, 6, 6])
+  expect(mixed.nodes.map(versionOf)).toEqual([7, 7, 7])
 })
 
 test('nodes update and roll back under load until the cluster is upgraded', () => {
-  const cluster = startCluster('there and back', 3, 0, { version: 6 })
+  const cluster = startCluster('there and back', 3, 0, { version: 7 })
   fill(cluster, 20)
   const stop = load(cluster)
   const [first, second, third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
-  replace(cluster, first, 7)
+  replace(cluster, first, 8)
+  replace(cluster, second, 8)
   replace(cluster, second, 7)
-  replace(cluster, second, 6)
-  replace(cluster, first, 6)
-  for (const node of cluster.nodes) replace(cluster, node, 7)
-  expect(cluster.nodes.map(versionOf)).toEqual([6, 6, 6])
+  replace(cluster, first, 7)
+  for (const node of cluster.nodes) replace(cluster, node, 8)
+  expect(cluster.nodes.map(versionOf)).toEqual([7, 7, 7])
   third.kill(false)
   cluster.run(1_000)
   expect(requestChange(cluster, UPGRADE)).toMatch(
-    /stays at version 6.* node3 is down.*cluster remove/
+    /stays at version 7.* node3 is down.*cluster remove/
   )
-  third.version = 6
+  third.version = 7
   third.boot()
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 6')
-  expect(cluster.nodes.map(versionOf)).toEqual([6, 6, 6])
-  replace(cluster, third, 7)
+  expect(requestChange(cluster, UPGRADE)).toContain('node3 runs version 7')
+  expect(cluster.nodes.map(versionOf)).toEqual([7, 7, 7])
+  replace(cluster, third, 8)
   expect([requestChange(cluster, UPGRADE), requestChange(cluster, UPGRADE)]).toEqual(['', ''])
   cluster.run(100)
-  expect(cluster.nodes.map(versionOf)).toEqual([7, 7, 7])
+  expect(cluster.nodes.map(versionOf)).toEqual([8, 8, 8])
   const { failed, written } = stop()
   expect(failed).toEqual([])
   expect(written).toBeGreaterThan(100)
@@ -169,58 +174,18 @@ test('nodes update and roll back under load until the cluster is upgraded', () =
   expect(cluster.network.malformed).toEqual([])
   third.markDiskLost('its program is too old for its data')
   third.kill(false)
-  third.version = 6
+  third.version = 7
   third.boot()
   expect([third.server, third.fault?.message]).toEqual([
     undefined,
-    expect.stringMatching(/version 7.*this one knows 6/)
-  ])
-})
-
-/** Reads a key from node1 as a version 1 client. */
-function readByReleased(cluster: SimulatedCluster, name: string): readonly unknown[] {
-  const { clusterId = '', epoch = 0 } = cluster.nodes[0]?.server?.membership.map ?? {}
-  const request = { ...MAP_REQUEST, kind: 'get', group: 1, clusterId, epoch } as const
-  const body = utf8(name)
-  const process = cluster.sim.spawn('released client')
-  const transport = cluster.network.endpoint(process, process.name, 'client', '')
-  const answers: unknown[] = []
-  transport.start({
-    hello: () => encodeHello({ ...CLIENT_HELLO, version: 1 }),
-    up: ({ peer }) => {
-      transport.send(peer, encodeRequest({ ...request, consistency: 'eventual', body }))
-    },
-    frame: (_, frame) => {
-      const { head, body: answer } = decodeFrame(frame)
-      answers.push(decodeRead(decodeReply(head, answer).body))
-    },
-    down: (_, reason) => answers.push(reason),
-    dialFailed: (_, reason) => answers.push(reason)
-  })
-  transport.dial(addressOf('node1'))
-  cluster.run(2_000)
-  return answers
-}
-
-test('a client of version 1 reads a counter without its attributes', () => {
-  const cluster = startCluster('attributes', 3, 0, { partitions: 1 })
-  const send = (operation: CallOperation): CallOutcome =>
-    awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 10_000, done))
-  const key = utf8('n')
-  send({ kind: 'mutate', operation: { type: 'increment', key, by: 4 } })
-  cluster.run(500)
-  expect(send({ kind: 'get', key, consistency: 'strong' })).toMatchObject({
-    record: { attributes: COUNTER }
-  })
-  expect(readByReleased(cluster, 'n')).toEqual([
-    { record: { value: utf8('4'), revision: expect.any(Number) } }
+    expect.stringMatching(/version 8.*this one knows 7/)
   ])
 })
 
 test('an upgrade under an old leader fails and names that node', () => {
-  const cluster = startCluster('old leader', 3, 0, { version: 6 })
+  const cluster = startCluster('old leader', 3, 0, { version: 7 })
   const leader = leaderOf(cluster)
-  for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 7)
+  for (const node of cluster.nodes) if (node !== leader) replace(cluster, node, 8)
   expect(leader?.server?.nodeReplicas.get(SYSTEM_GROUP)?.isLeader).toBe(true)
   const [client] = cluster.clients
   const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
@@ -229,7 +194,7 @@ test('an upgrade under an old leader fails and names that node', () => {
   expect(outcome).toMatchObject({
     failure: {
       code: 'too_few_nodes',
-      message: expect.stringContaining(`${leader?.name} runs version 6`)
+      message: expect.stringContaining(`${leader?.name} runs version 7`)
     }
   })
   expect(cluster.network.malformed).toEqual([])
@@ -239,11 +204,11 @@ test('a node that is too old is rejected, and both sides log the reason', () => 
   const log = new RecordingLogger()
   const cluster = startCluster('too old', 4, 1, { logger: log })
   const late = cluster.nodes[3] as SimulatedNode
-  late.version = 6
+  late.version = 7
   late.boot()
   cluster.run(5_000)
   expect(late.server?.membership.isMember).toBe(false)
-  const versions = /refused node runs version 6, and the cluster runs version 7/
+  const versions = /refused node runs version 7, and the cluster runs version 8/
   expect(log.of('peer refused')).toContainEqual({
     peer: 'node4',
     reason: expect.stringMatching(versions)
@@ -259,7 +224,7 @@ test('removed nodes of an incompatible version leave the members ready', () => {
   const [members, leaving] = [cluster.nodes.slice(0, 3), cluster.nodes.slice(3)]
   for (const node of leaving) {
     node.kill(false)
-    node.version = 8
+    node.version = 10
     node.boot()
   }
   cluster.run(3_000)
@@ -273,25 +238,25 @@ test('removed nodes of an incompatible version leave the members ready', () => {
 })
 
 test('a node that is rolled back during the upgrade is rejected', () => {
-  const cluster = startCluster('slips through', 3, 0, { version: 6 })
-  for (const node of cluster.nodes) replace(cluster, node, 7)
+  const cluster = startCluster('slips through', 3, 0, { version: 7 })
+  for (const node of cluster.nodes) replace(cluster, node, 8)
   const [, , third] = cluster.nodes as [SimulatedNode, SimulatedNode, SimulatedNode]
   // Simulate a rollback right after the leader has checked the versions.
   const group = leaderOf(cluster)?.server?.nodeReplicas.get(SYSTEM_GROUP)
   third.kill(false)
-  third.version = 6
+  third.version = 7
   expect(group?.raft.propose(upgradeEntry(cluster)).accepted).toBe(true)
   third.boot()
   cluster.run(5_000)
-  expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([7, 7])
-  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 7')
+  expect(cluster.nodes.slice(0, 2).map(versionOf)).toEqual([8, 8])
+  expect(third.server?.notReadyReasons.join()).toContain('the cluster runs version 8')
 })
 
 test('the simulated network records a new format that is used too early', () => {
-  const cluster = startCluster('too early', 3, 0, { version: 6 })
+  const cluster = startCluster('too early', 3, 0, { version: 7 })
   leaderOf(cluster)
     ?.server?.nodeReplicas.get(SYSTEM_GROUP)
-    ?.raft.propose(upgradeEntry(cluster).with(0, 7))
+    ?.raft.propose(upgradeEntry(cluster).with(0, 8))
   cluster.run(1_000)
   expect(cluster.network.malformed.length).toBeGreaterThan(0)
 })

@@ -32,7 +32,7 @@ const putsOf = (length: number) => Array.from({ length }, (_, i) => putOf(`out/$
 
 /** Has neither the limits of `batch`, nor only its options. */
 function commit(kv: KeyMesh, writes: readonly DataOperation[]): Promise<unknown> {
-  const call = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  const call = { kind: 'transact', checks: [], writes } as const
   return toPromise<CallOutcome<'transact'>>(undefined, (done) =>
     internalsOf(kv, 'the test').context.call<'transact'>(call, { timeoutMs: 5_000 }, done)
   )

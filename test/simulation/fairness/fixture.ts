@@ -17,7 +17,7 @@ export function fillInBatches(cluster: SimulatedCluster, count: number, ttlMs?: 
     const writes = Array.from({ length: Math.min(BATCH_KEYS, count - first) }, (_, i) => {
       return { ...put, key: utf8(`k${10_000 + first + i}`) }
     })
-    const outcome = call(cluster, { kind: 'transact', checks: [], writes, inOrder: false })
+    const outcome = call(cluster, { kind: 'transact', checks: [], writes })
     expect(outcome).toMatchObject({ decision: { type: 'committed' } })
   }
   cluster.run(1_500)

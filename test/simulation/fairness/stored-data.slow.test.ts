@@ -55,7 +55,7 @@ test('a scan reads at most 1,024 rows at a time, and only as many as its page ho
   expect([scanned({ keysOnly: true }), Math.max(...pages)]).toEqual([2_500, 1_024])
   // Rows whose deletion is not flushed yet must not shorten the page.
   const writes = [1, 2, 3].map((i) => ({ type: 'delete', key: utf8(`k1000${i}`) }) as const)
-  call(cluster, { kind: 'transact', checks: [], writes, inOrder: false })
+  call(cluster, { kind: 'transact', checks: [], writes })
   expect(scanned({})).toBe(537)
 })
 

@@ -1,5 +1,4 @@
 import { unreachable } from '../../../src/base/platform/assert.ts'
-import { ROUNDS_SINCE } from '../../../src/base/protocol/round.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { ProtocolStep } from '../../support/simulation/protocol-steps.ts'
@@ -13,17 +12,16 @@ import { restartIfDown } from './process.ts'
 export const STEP_FAULTS = ['kill-at-step', 'pause-at-step', 'isolate-at-step'] as const
 export type StepFault = (typeof STEP_FAULTS)[number]
 
-const COMMON_STEPS = ['decline', 'abort', 'forget', 'term'] as const
-const VERSION_6_STEPS = [
-  'create',
-  'prepare',
-  'commit',
-  'decide',
-  'resolve',
-  ...COMMON_STEPS
-] as const
 const ROUND_STEPS = ['prepare-round', 'decide-round', 'resolve-round'] as const
-const STEPS = [...ROUND_STEPS, ...ROUND_STEPS, 'resolve', ...COMMON_STEPS] as const
+const STEPS = [
+  ...ROUND_STEPS,
+  ...ROUND_STEPS,
+  'resolve',
+  'decline',
+  'abort',
+  'forget',
+  'term'
+] as const
 export const MOVE_STEPS: readonly ProtocolStep[] = [
   'change-cluster',
   'blank',
@@ -49,11 +47,7 @@ export function injectStepFault(context: FaultContext, fault: StepFault): void {
   let left = 1 + random.below(INJECTIONS_MAX)
   const isOfMove = cluster.isElastic && random.below(2) === 0
   const isOfLog = cluster.changesLogs && random.below(2) === 0
-  const hasRounds = cluster.nodes.some(
-    ({ server }) => (server?.membership.map?.clusterVersion ?? 0) >= ROUNDS_SINCE
-  )
-  const ofCommits: readonly ProtocolStep[] = hasRounds ? STEPS : VERSION_6_STEPS
-  const steps = isOfLog ? LOG_STEPS : isOfMove ? MOVE_STEPS : ofCommits
+  const steps: readonly ProtocolStep[] = isOfLog ? LOG_STEPS : isOfMove ? MOVE_STEPS : STEPS
   const disarm = cluster.steps.subscribe(pick(random, steps), (node) => {
     if (--left <= 0) disarm()
     const { process } = node

@@ -96,5 +96,5 @@ function writeOf(
   if (kind === 'delete') return { kind: 'mutate', operation: { type: 'delete', key } }
   // A low disk accepts this although it adds data.
   const writes = [{ ...put, key: utf8(`note${random.below(2 * SESSIONS)}`) }]
-  return { kind: 'transact', checks: [], writes, inOrder: false, allowsLowDisk: true }
+  return { kind: 'transact', checks: [], writes, allowsLowDisk: true }
 }

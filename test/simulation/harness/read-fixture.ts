@@ -61,7 +61,7 @@ export class ReadFixture {
   leaveIntent(keys: readonly string[], value: string): string {
     for (const { disk } of this.cluster.nodes) disk.syncDelayMs = 300
     const writes = keys.map((key) => ({ type: 'put', key: utf8(key), value: utf8(value) }) as const)
-    const outcome = this.call({ kind: 'transact', checks: [], writes, inOrder: false })
+    const outcome = this.call({ kind: 'transact', checks: [], writes })
     expect(outcome).toMatchObject({ decision: { type: 'committed' } })
     const hasIntent = (key: string) =>
       this.replicaOf(this.leaderOf(key), key)?.state.transactions.intentOn(utf8(key))

@@ -61,7 +61,7 @@ export function runTrial(seed: string, logCount = PARTITIONS): Trial {
     }
     const put = (key: string) => ({ type: 'put', key: utf8(key), value }) as const
     const writes = keys.map(put)
-    client.call({ kind: 'transact', checks: [], writes, inOrder: false }, 5_000, next)
+    client.call({ kind: 'transact', checks: [], writes }, 5_000, next)
   }
   for (const client of clients) for (let i = 0; i < 2; i++) write(client)
   fixture.run(100 + random.below(1_200))

@@ -1,21 +1,16 @@
 import { expect } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
-import type { LogPort } from '../../../src/core/replication/partition/replica-port.ts'
-import type { ReplicaObserver } from '../../../src/core/replication/ports.ts'
-import type { NodeDeps } from '../../../src/core/runtime/ports.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
-import type { ApplyResult, StateMachine } from '../../../src/core/state/state-machine.ts'
 import { addressOf, type SimulatedNode } from '../../../src/testing/simulation/node.ts'
-import { IS_LONG } from '../../scale.ts'
-import { releasedBuild, withReleasedSource } from '../../support/processes/released.ts'
+import { LATEST_RELEASE, withReleasedSource } from '../../support/processes/released.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 import type {
   ClusterOptions,
   SimulatedCluster
 } from '../../support/simulation/simulated-cluster.ts'
 
-// Loads the nodes and clients of the releases, so that they run in simulated clusters.
+// Loads the nodes and clients of the previous release, so that they run in simulated clusters.
 
 export interface Released {
   readonly version: number
@@ -23,131 +18,16 @@ export interface Released {
   readonly Driver: typeof RequestRouter
 }
 
-/** Pairs of a member's current name and its name in a release. */
-const RENAMED = [
-  ['nodeReplicas', 'host'],
-  ['recentSize', 'historySize'],
-  ['recentChangesMax', 'historyChangesMax'],
-  ['recentBytesMax', 'historyBytesMax'],
-  ['nodeRecentBytesMax', 'nodeHistoryBytesMax'],
-  ['formation', 'forming'],
-  ['observer', 'onlooker'],
-  ['onRemoved', 'dismissed'],
-  ['flushOverheadBytes', 'flushRoomBytes'],
-  ['notReadyReasons', 'unready'],
-  ['diskMonitor', 'room'],
-  ['snapshotMetadataAt', 'markAt'],
-  ['onOpened', 'opened'],
-  ['onEvent', 'passes'],
-  ['onReady', 'obeys'],
-  ['wrapRead', 'reads'],
-  ['wrapResolver', 'inquires'],
-  ['onConfirm', 'confirms'],
-  ['onSend', 'sends'],
-  ['onExecuted', 'ran'],
-  ['onApplied', 'applied'],
-  ['isExpired', 'isOver'],
-  ['pushAfterMs', 'waitedForMsMax'],
-  ['queryStatus', 'ask'],
-  ['push', 'settle']
-] as const
-
-const [firstBuild, secondBuild] = [IS_LONG ? releasedBuild(1) : undefined, releasedBuild(2)]
-const first = firstBuild && (await loadFirst(firstBuild.module))
-export const second = secondBuild && (await loadSecond(secondBuild.module))
-export const third = await withReleasedSource(3, (module) => loadSource(3, module))
-const fourth = await withReleasedSource(4, (module) => loadSource(4, module))
-export const fifth = await withReleasedSource(5, (module) => loadSource(5, module))
-export const earlier = [first, second, third, fourth, fifth].filter(
-  (release) => release !== undefined
+/** The store without Redis, inspection and queues, which these tests do not call. */
+export const latest = await withReleasedSource(
+  LATEST_RELEASE,
+  async (module): Promise<Released> => {
+    const { NodeServer: Node } = await import(module('core/server/node.ts'))
+    const { RequestRouter: Driver } = await import(module('client/routing/request-router.ts'))
+    await (await import(module('base/protocol/partitioning.ts'))).loadHash()
+    return { version: LATEST_RELEASE, Node, Driver }
+  }
 )
-export const latest = await withReleasedSource(6, (module) => loadSource(6, module))
-
-/** Makes each renamed member of `object` available under both names. */
-function withAliases<T extends object>(object: T): T {
-  for (const [current, old] of RENAMED) {
-    if (current in object === old in object) continue
-    const [name, alias] = current in object ? [current, old] : [old, current]
-    const get = (): unknown => Reflect.get(object, name)
-    Object.defineProperty(object, alias, { get, enumerable: true })
-  }
-  return object
-}
-
-/** A released replica is its own log, with one partition. */
-function addLog(replica: LogPort): void {
-  const { group } = replica
-  const states = (): object => {
-    const host: StateMachine = Object.assign(Reflect.get(replica, 'state'), { group })
-    return { host, applied: host.applied, groups: [group], partitions: [host] }
-  }
-  Object.defineProperties(replica, { log: { value: replica }, states: { get: states } })
-}
-
-function adaptLogs(observer: ReplicaObserver): ReplicaObserver {
-  return {
-    ...observer,
-    onOpened: (replica) => {
-      addLog(replica)
-      observer.onOpened(replica)
-    },
-    // A released replica reports only the results.
-    onExecuted: (log, entry, results: unknown) => {
-      const applied = { touched: [log.states.host], created: [], adopted: [] }
-      observer.onExecuted(log, entry, { ...applied, results: results as readonly ApplyResult[] })
-    }
-  }
-}
-
-function adaptNames(observer: ReplicaObserver): ReplicaObserver {
-  return withAliases<ReplicaObserver>({
-    ...observer,
-    onOpened: (replica) => {
-      withAliases(replica.raft)
-      observer.onOpened(replica)
-    },
-    wrapRead: (replica, read) => withAliases(observer.wrapRead(replica, withAliases(read))),
-    wrapResolver: (resolver) => withAliases(observer.wrapResolver(withAliases(resolver)))
-  })
-}
-
-/** Lets a released node take today's dependencies, and shows its members under today's names. */
-function adaptNode(
-  Base: typeof NodeServer,
-  adapt = (observer: ReplicaObserver): ReplicaObserver => observer
-): typeof NodeServer {
-  return new Proxy(Base, {
-    construct: (_, [deps]: [NodeDeps]) => {
-      const observer = deps.observer && adapt(deps.observer)
-      const limits = withAliases({ ...deps.limits })
-      const server = withAliases(new Base(withAliases({ ...deps, observer, limits })))
-      withAliases(server.nodeReplicas.watches)
-      if (server.services !== undefined) withAliases(server.services)
-      return server
-    }
-  })
-}
-
-async function loadFirst(module: (file: string) => string): Promise<Released> {
-  const { NodeMachine } = await import(module('node/machine.js'))
-  const Node = adaptNode(NodeMachine, (observer) => adaptNames(adaptLogs(observer)))
-  return { version: 1, Node, Driver: (await import(module('client/driver.js'))).ClientDriver }
-}
-
-async function loadSecond(module: (file: string) => string): Promise<Released> {
-  const Node = adaptNode((await import(module('server/node.js'))).NodeServer, adaptLogs)
-  const { RequestRouter: Driver } = await import(module('routing/request-router.js'))
-  await (await import(module('protocol/partitioning.js'))).loadHash()
-  return { version: 2, Node, Driver }
-}
-
-/** Loads the store without Redis, inspection and queues, which these tests do not call. */
-async function loadSource(version: number, module: (file: string) => string): Promise<Released> {
-  const Node = adaptNode((await import(module('core/server/node.ts'))).NodeServer)
-  const { RequestRouter: Driver } = await import(module('client/routing/request-router.ts'))
-  await (await import(module('base/protocol/partitioning.ts'))).loadHash()
-  return { version, Node, Driver }
-}
 
 export function startReleasedCluster(
   seed: string,

@@ -1,6 +1,4 @@
 import { expect, test } from 'vitest'
-import { decodeClusterMap, encodeClusterMap } from '../../../src/base/protocol/cluster-map.ts'
-import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'
 import { poll, serverOf, startHealthy } from './fixture.ts'
 
@@ -15,6 +13,4 @@ test('the time of the last backup only rises, and never beyond the present', () 
   const earlier = Math.floor(clock.now()) - 3_600_000
   expect([earlier, earlier - 100_000, earlier + 1_000].map(record)).toEqual(Array(3).fill(earlier))
   expect(record(2 * earlier)).toBeCloseTo(clock.now(), -4)
-  const released = encodeClusterMap(mapFor(3, poll(cluster).map))
-  expect(decodeClusterMap(released).lastBackupAt).toBeUndefined()
 })

@@ -1,11 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../src/base/platform/random.ts'
-import { decodeClusterView, encodeClusterView } from '../../../src/base/protocol/cluster-view.ts'
-import { downgradeBody } from '../../../src/base/protocol/formats.ts'
-import { HISTORY_RANGE } from '../../../src/base/protocol/history-range.ts'
 import { statusResult, summarizeView } from '../../../src/cli/cluster/status.ts'
 import {
-  areStampsAhead,
   type MomentOutcome,
   resolveMoment
 } from '../../../src/client/operations/moments/history-range.ts'
@@ -82,21 +78,4 @@ test('a date from clocks that were wrong too briefly to be recorded is refused',
     failure: { message: expect.stringMatching(/ambiguous.*set back by 3s/) }
   })
   expect(resolve(cluster, trueDate(cluster) - 100).ok).toBe(true)
-})
-
-test('a released client gets a map that it can read, and a range in which it refuses dates', () => {
-  const cluster = startHealthy(1, { history: HISTORY, partitions: 1 })
-  const refusesDates = (): boolean => {
-    const outcome = resolve(cluster, serverOf(cluster, 1).calendar.now() - 100)
-    if (!outcome.ok) throw new Error(outcome.failure.message)
-    const body = downgradeBody(4, 'history-range', HISTORY_RANGE.encode(outcome.range))
-    expect(body[0]).toBe(1)
-    return areStampsAhead(HISTORY_RANGE.decode(body))
-  }
-  expect(refusesDates()).toBe(false)
-  nodeOf(cluster, 1).setClock(HOUR_MS)
-  cluster.run(RECORDED_MS)
-  expect(refusesDates()).toBe(true)
-  const body = downgradeBody(4, 'map', encodeClusterView(poll(cluster), 5))
-  expect(decodeClusterView(body).map.clockCorrections).toBeUndefined()
 })

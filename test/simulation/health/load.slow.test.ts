@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { decodeClusterView, encodeClusterView } from '../../../src/base/protocol/cluster-view.ts'
 import { summarizeLoad } from '../../../src/cli/cluster/load.ts'
 import { requestChange } from '../../support/simulation/cluster.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
@@ -22,7 +21,7 @@ function runLoad(cluster: SimulatedCluster): void {
       const writes = [...'abcdefgh'].map(
         (name) => ({ type: 'delete', key: utf8(prefix + name) }) as const
       )
-      client?.call({ kind: 'transact', checks: [], writes, inOrder: false }, 1_000, () => {})
+      client?.call({ kind: 'transact', checks: [], writes }, 1_000, () => {})
     }
     cluster.run(200)
   }
@@ -54,8 +53,6 @@ test('the load of a node is unknown while it is down or has just started', () =>
   expect(node.server?.view()?.loads?.size).toBe(0)
   cluster.run(2_000)
   expect(loadsOf(cluster)).toEqual([IDLE, IDLE, { ...IDLE, busy: 0.4 }])
-  const older = decodeClusterView(encodeClusterView(poll(cluster), 3))
-  expect(Object.values(summarizeLoad(older).nodes)).toEqual([null, null, null])
 })
 
 test('a busy time that decreases counts as idle', () => {

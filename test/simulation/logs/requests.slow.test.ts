@@ -24,7 +24,6 @@ const workIn = (group: GroupId) => ({
 })
 const transact = (): Operation => ({
   type: 'transact',
-  inOrder: false,
   parts: [1, 2].map((group) => ({ group, knownApplied: 1, ...workIn(group) }))
 })
 

@@ -114,7 +114,7 @@ class Fixture {
   }
 }
 
-test.each([false, true])('a commit follows its votes in all parts (in order: %s)', (inOrder) => {
+test('a commit follows its votes in all parts', () => {
   const fixture = new Fixture()
   const ahead = fixture.jump(2, HOUR_MS)
   const reads = { checks: [{ type: 'exists', key: keyIn(3), exists: false } as const], writes: [] }
@@ -123,7 +123,7 @@ test.each([false, true])('a commit follows its votes in all parts (in order: %s)
     knownApplied: 1,
     ...work
   }))
-  expect(fixture.run(1, { type: 'transact', inOrder, parts }).type).toBe('transacted')
+  expect(fixture.run(1, { type: 'transact', parts }).type).toBe('transacted')
   fixture.cluster.run(300)
   const commit = fixture.changed.get(1) as Stamp
   expect(commit).toBeGreaterThan(ahead)

@@ -30,7 +30,7 @@ function add(cluster: SimulatedCluster, kind: string, ids: readonly string[]): v
     const writes = ids
       .slice(from, from + 1_000)
       .map((id) => ({ type: 'put', key: utf8(`${PREFIX}${kind}/${id}`), value: utf8('') }) as const)
-    expect(call(cluster, { kind: 'transact', checks: [], writes, inOrder: false }).ok).toBe(true)
+    expect(call(cluster, { kind: 'transact', checks: [], writes }).ok).toBe(true)
   }
 }
 

@@ -10,7 +10,7 @@ const idAt = (time: number): string =>
 
 function write(cluster: SimulatedCluster, type: 'put' | 'delete', ...keys: string[]): void {
   const writes = keys.map((key) => ({ type, key: utf8(key), value: utf8('') }))
-  const operation = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  const operation = { kind: 'transact', checks: [], writes } as const
   const outcome = awaitResult(cluster, (done) => cluster.clients[0]?.call(operation, 9_000, done))
   expect(outcome).toMatchObject({ ok: true })
 }

@@ -123,7 +123,7 @@ test('writes that follow a chunked write are not overwritten by it', () => {
   const writes = [putOf(otherKey(), 'x'), putOf(stored(second), 'txn')]
   const waits = [
     call(cluster, { kind: 'mutate', operation: putOf(stored(first), 'put') }),
-    call(cluster, { kind: 'transact', checks: [], writes, inOrder: false })
+    call(cluster, { kind: 'transact', checks: [], writes })
   ]
   expect(redis.run(['incr', third])).toBe(2)
   for (const wait of waits) wait()

@@ -167,7 +167,7 @@ test.each([
   const key = utf8('{redis:0}z')
   const empty = { start: key, end: undefined, count: 0, digest: rangeDigest([]) }
   const checks = [{ type: 'range', group: replica.group, ...empty }] as const
-  const scan = { kind: 'transact', checks, writes: [], inOrder: false } as const
+  const scan = { kind: 'transact', checks, writes: [] } as const
   const [client] = cluster.clients
   const scanUntil = (isDone: () => boolean): void => {
     for (let steps = 0; steps < 400 && !isDone(); steps++) {

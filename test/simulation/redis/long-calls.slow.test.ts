@@ -79,7 +79,7 @@ test.each([
     { type: 'put', key, value: key },
     { type: 'delete', key }
   ] as const
-  const transaction = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  const transaction = { kind: 'transact', checks: [], writes } as const
   awaitResult(cluster, (done) =>
     cluster.nodes[0]?.server?.call(transaction, { timeoutMs: 5_000 }, done)
   )
@@ -181,7 +181,7 @@ longTest('transactions within its log do not starve a script that reads their ke
     const writes = [{ type: 'put', key, value: utf8('2') } as const]
     return { group: groupOf(key), knownApplied: 1, checks: [], writes }
   })
-  const operation = { type: 'transact', inOrder: false, parts } as const
+  const operation = { type: 'transact', parts } as const
   const pending = redis.send(copying(100))
   for (let seq = 1; seq < 300 && pending.reply === undefined; seq++) {
     const command = { session: 'a'.repeat(32), seq, ackedUpTo: 0, knownApplied: 1, operation }

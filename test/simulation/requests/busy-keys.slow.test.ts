@@ -4,7 +4,6 @@ import { assert } from '../../../src/base/platform/assert.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { partitionOfGroup } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import { ANY_ANCHOR_SINCE } from '../../../src/base/protocol/transaction.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
@@ -66,13 +65,6 @@ test('the order of two increments does not change the anchor', async () => {
   await runProgram('tie', SHAPE, async ({ clients: [kv] }) => {
     const ops = [increment(keyIn(2, 'a')), increment(keyIn(1, 'b'))]
     expect([await anchorOf(kv, ops), await anchorOf(kv, ops.toReversed())]).toEqual([2, 2])
-  })
-})
-
-test('the lowest partition is the anchor until the upgrade', async () => {
-  const options = { ...SHAPE, version: ANY_ANCHOR_SINCE - 1 }
-  await runProgram('old', options, async ({ clients: [kv] }) => {
-    expect(await anchorOf(kv, [put(keyIn(0, 'order')), increment(TOTAL)])).toBe(0)
   })
 })
 

@@ -76,7 +76,7 @@ class Pair {
   write(value: string, checks: readonly Check[] = []): CallOperation {
     const keys = [this.anchorKey, this.otherKey]
     const writes = keys.map((key) => ({ type: 'put', key, value: utf8(value) }) as const)
-    return { kind: 'transact', checks, writes, inOrder: false }
+    return { kind: 'transact', checks, writes }
   }
 
   commit(value: string, times = 1): void {

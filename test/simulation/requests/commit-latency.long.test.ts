@@ -35,7 +35,7 @@ function single(key: string): CallOperation {
 }
 
 function batch(...keys: readonly string[]): CallOperation {
-  return { kind: 'transact', checks: [], writes: keys.map(put), inOrder: false }
+  return { kind: 'transact', checks: [], writes: keys.map(put) }
 }
 
 /** Returns `count` keys whose leaders are on different nodes. */

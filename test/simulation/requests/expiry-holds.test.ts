@@ -36,8 +36,7 @@ function start(priority: Priority) {
   step({ kind: 'lock-set', group: 1, request: { type: 'acquire', priority, number: 0, ...locks } })
   cluster.run(400)
   step({ kind: 'mutate', operation: { ...RESULT, key: utf8('time') } })
-  const commit = () =>
-    step({ kind: 'transact', checks: [ALIVE], writes: [RESULT], inOrder: false, priority })
+  const commit = () => step({ kind: 'transact', checks: [ALIVE], writes: [RESULT], priority })
   return { cluster, step, commit }
 }
 
@@ -54,7 +53,7 @@ test('a read waits until the commit of the holder is applied', () => {
 test('an older transaction that finds the key absent ends the hold', () => {
   const { step, commit } = start(YOUNGER)
   const checks = [{ ...ALIVE, exists: false }]
-  const older = { kind: 'transact', checks, writes: [], inOrder: false, priority: OLDER } as const
+  const older = { kind: 'transact', checks, writes: [], priority: OLDER } as const
   expect(step(older)).toEqual(['committed'])
   expect(commit()).toEqual(['aborted'])
 })
@@ -79,7 +78,7 @@ test('the expiry time that a client sends revives no key', () => {
   const work = { checks: [ALIVE], writes: [{ ...RESULT, key: utf8('forged') }] }
   const priority = { ...YOUNGER, time: 0 }
   const parts = [{ group: 1, knownApplied: 1, ...work, priority, expiryTime: 1 }]
-  const operation = { type: 'transact', inOrder: false, parts } as const
+  const operation = { type: 'transact', parts } as const
   const ids = { session: 'f'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 1 }
   const outcomes: string[] = []
   cluster.nodes[0]?.server?.nodeReplicas.get(1)?.propose(encodeCommand({ ...ids, operation }), {

@@ -69,11 +69,8 @@ describe.each(Object.entries(READS))('%s', (_, readAll) => {
     expect(counts).toEqual({ served: 3, redirected: 0 })
   })
 
-  test.each([
-    ['that is not busy', {}],
-    ['of version 6', { ...BUSY, version: 6 }]
-  ])('stays with a leader %s', (_, options) => {
-    const { read, counts } = start(options)
+  test('stays with a leader that is not busy', () => {
+    const { read, counts } = start({})
     expect([read().length, counts]).toEqual([KEYS.length, { served: 0, redirected: 0 }])
   })
 

@@ -2,7 +2,6 @@ import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { LockResult } from '../../../src/base/protocol/lock.ts'
-import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import {
   changeCluster,
@@ -12,9 +11,7 @@ import { runTransaction } from '../../../src/client/operations/transactions/tran
 import type { TransactionOutcome } from '../../../src/client/operations/transactions/transaction-steps.ts'
 import { Watcher, type WatchItem } from '../../../src/client/operations/watches/watcher.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
-import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { addressOf } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
@@ -224,38 +221,6 @@ test('node-only operations are also rejected when forwarded', () => {
   cluster.runTo(6_000, () => outcomes.length === KEYS.length)
   const answers = outcomes.map((outcome) => (outcome.ok ? 'ok' : outcome.failure.message))
   expect(new Set(answers)).toEqual(new Set(['only nodes may send this command']))
-})
-
-test('a version 1 client is served for the partitions that its node hosts', () => {
-  const options = { nodes: 3, replicas: 3, partitions: PARTITIONS, clients: 0, limits: {} }
-  const cluster = new SimulatedCluster(new Simulator('old client'), options)
-  const { sim, network } = cluster
-  network.setFirewall('old', ['node2', 'node3'])
-  cluster.boot()
-  expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
-  const process = sim.spawn('old')
-  const { clock, timers, random } = process
-  const transport = network.endpoint(process, 'old', 'client', '')
-  const seeds = [addressOf('node1')]
-  const driver = new RequestRouter({ transport, clock, timers, random, seeds, version: 1 })
-  driver.start(() => {})
-  const tookMs: number[] = []
-  for (let round = 0; round < 2; round++) {
-    for (const key of KEYS) {
-      let outcome: CallOutcome | undefined
-      const began = sim.now
-      driver.call(put(key, 'old'), { timeoutMs: TIMEOUT_MS }, (result) => {
-        outcome = result
-      })
-      cluster.runTo(TIMEOUT_MS, () => outcome !== undefined)
-      expect(outcome).toMatchObject({ ok: true })
-      tookMs.push(sim.now - began)
-    }
-  }
-  // Only the first request to each partition may wait for a dial to fail.
-  const partitions = [...KEYS, ...KEYS].map((key) => partitionOf(key, PARTITIONS))
-  const laterMs = tookMs.filter((_, i) => partitions.indexOf(partitions[i] as number) < i)
-  expect(Math.max(...laterMs)).toBeLessThanOrEqual(300)
 })
 
 test('a client looks for another relay when its only one is cut off', () => {

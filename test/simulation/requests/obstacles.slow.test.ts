@@ -187,7 +187,7 @@ const OBSTACLES = {
 function commitInLog(f: Fixture, keys: readonly [Uint8Array, Uint8Array]): string {
   const { counts } = f.server.transactions
   const parts = keys.map(partOn)
-  const wait = f.send({ type: 'transact', inOrder: false, parts }, parts[0]?.group)
+  const wait = f.send({ type: 'transact', parts }, parts[0]?.group)
   return counts.started > 0 ? 'two-phase' : reactionOf(wait)
 }
 
@@ -202,8 +202,7 @@ const scan = (consistency: Consistency) => (f: Fixture) => {
 const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
   put: (f) => reactionOf(f.send(putOf(KEY))),
   increment: (f) => reactionOf(f.send({ type: 'increment', key: KEY, by: 1 })),
-  'single-partition commit': (f) =>
-    reactionOf(f.send({ type: 'transact', inOrder: false, parts: [partOn(KEY)] })),
+  'single-partition commit': (f) => reactionOf(f.send({ type: 'transact', parts: [partOn(KEY)] })),
   'anchor within a log': (f) => commitInLog(f, [KEY, keyIn(f.group + 1)]),
   'participant within a log': (f) => commitInLog(f, [keyIn(f.group - 1), KEY]),
   PREPARE: (f) => reactionOf(prepare(f)),

@@ -21,10 +21,8 @@ test.each([150, 300])('no transaction counts as abandoned if a sync takes %i ms'
   const decisions: unknown[] = []
   for (let i = 0; i < COUNT; i++) {
     const writes = [putIn(1, i), putIn(2 + (i % 3), i)]
-    cluster.clients[0]?.call(
-      { kind: 'transact', checks: [], writes, inOrder: false },
-      9_000,
-      (end) => decisions.push(end.ok && end.kind === 'transact' ? end.decision.type : end)
+    cluster.clients[0]?.call({ kind: 'transact', checks: [], writes }, 9_000, (end) =>
+      decisions.push(end.ok && end.kind === 'transact' ? end.decision.type : end)
     )
     cluster.run(20)
   }
@@ -54,7 +52,7 @@ test('parts without a coordinator are aborted early, also behind a slow transact
   // The pause keeps group 4 from voting.
   send(4, { type: 'backup', step: 'begin', id: 'b'.repeat(32), prefix: utf8(''), pauseMs: 3_000 })
   const parts = [1, 2, 4].map((group) => ({ group, knownApplied: 1, ...workIn(group, 0) }))
-  send(1, { type: 'transact', inOrder: false, parts })
+  send(1, { type: 'transact', parts })
   fixture.cluster.run(50)
   const chainOf = (i: number) => {
     const parts = [{ group: 2, knownApplied: 1, ...workIn(2, i) }]

@@ -70,7 +70,7 @@ test('an older transaction ignores the locks of a younger one, whose commit wait
     { time: 1, id: 9 },
     { time: 2, id: 1 }
   ]
-  const commit = { kind: 'transact', checks: [], writes: [PUT], inOrder: false } as const
+  const commit = { kind: 'transact', checks: [], writes: [PUT] } as const
   expect(lock('younger', younger, { exclusive: [KEY] })).toEqual(['younger'])
   expect(lock('older', older, { exclusive: [KEY] })).toEqual(['older'])
   expect(step('second', { ...commit, priority: younger })).toEqual([])
@@ -108,7 +108,7 @@ test('the commit of a lock holder is admitted although the node is overloaded', 
   cluster.nodes[0]?.disk.hangSyncs()
   flood(OTHER_PUT)
   expect(handler?.inFlight).toBe(REQUEST_BOUNDS.initial)
-  const commit = { kind: 'transact', checks: [], writes: [PUT], inOrder: false } as const
+  const commit = { kind: 'transact', checks: [], writes: [PUT] } as const
   step('holder', { ...commit, priority })
   expect(handler?.inFlight).toBe(REQUEST_BOUNDS.initial + 1)
 })
@@ -213,7 +213,7 @@ test('older and current clients take turns on the same keys', () => {
     const key = keys[checks.length]
     if (key === undefined) {
       const writes = writesOf(steps)
-      context.call({ kind: 'transact', checks, writes, inOrder: true }, options, (outcome) => {
+      context.call({ kind: 'transact', checks, writes }, options, (outcome) => {
         const isCommitted = 'decision' in outcome && outcome.decision.type === 'committed'
         if (isCommitted) commits[i] = (commits[i] ?? 0) + 1
         workAsOlder(context, i, isCommitted ? [] : checks)

@@ -226,14 +226,6 @@ test('a transaction that only reads has the limits of a commit', async () => {
   })
 })
 
-test('before the upgrade, a scan is committed', async () => {
-  await runProgram('older', { version: 6 }, async ({ clients: [kv] }) => {
-    const counts = observe(kv)
-    await kv.transaction((tx) => keysIn(tx, { prefix: 'p/' }))
-    expect(counts).toEqual({ commits: 1, rescans: 0 })
-  })
-})
-
 test('a second scan is not sent to an older node', () => {
   const span = { start: Uint8Array.of(1), end: undefined, reverse: false, keysOnly: true }
   const scan = { ...span, entriesMax: 1, bytesMax: 1, asksForCreation: true }

@@ -1,7 +1,6 @@
-import { afterEach, describe, expect, test } from 'vitest'
+import { afterEach, expect, test } from 'vitest'
 import { silentLogger } from '../../../src/base/platform/logger.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { ONCE_SINCE } from '../../../src/base/protocol/idempotency.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { Backend } from '../../../src/interfaces/backend/backend.ts'
 import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
@@ -196,26 +195,24 @@ test('a low disk accepts the retry of a job with an idempotency key', async () =
   expect(await send('POST /v1/queues/mail/retry?id=a', 'one')).toEqual({ existed: true })
 })
 
-describe.each([ONCE_SINCE - 1, ONCE_SINCE])('in cluster version %i', (version) => {
-  test('a repeated delete by prefix spares the keys that were written since', async () => {
-    start({ version })
-    for (const key of ['u:1', 'u:2', 'u:%FF']) await put(`/v1/kv/${key}`, 1)
-    await sendAndCrash({ line: 'DELETE /v1/kv?prefix=u:' }, 'one')
-    for (const key of ['u:1', 'u:3']) await put(`/v1/kv/${key}`, 2)
-    expect(await send('DELETE /v1/kv?prefix=u:', 'one')).toEqual({ deleted: 0 })
-    expect(await send('DELETE /v1/kv?prefix=u:', 'two')).toEqual({ deleted: 2 })
-  })
+test('a repeated delete by prefix spares the keys that were written since', async () => {
+  start()
+  for (const key of ['u:1', 'u:2', 'u:%FF']) await put(`/v1/kv/${key}`, 1)
+  await sendAndCrash({ line: 'DELETE /v1/kv?prefix=u:' }, 'one')
+  for (const key of ['u:1', 'u:3']) await put(`/v1/kv/${key}`, 2)
+  expect(await send('DELETE /v1/kv?prefix=u:', 'one')).toEqual({ deleted: 0 })
+  expect(await send('DELETE /v1/kv?prefix=u:', 'two')).toEqual({ deleted: 2 })
+})
 
-  test('a repeated fenced touch leaves a later value', async () => {
-    start({ version })
-    const token = `${await tokenOf(send(LOCK, 'lock'))}`
-    const headers = { 'keymesh-fence-key': 'job', 'keymesh-fence-token': token }
-    const touch = { line: 'POST /v1/kv/a/touch', json: { ttl: 60_000 }, headers }
-    await put('/v1/kv/a', 1)
-    await sendAndCrash(touch, 'one')
-    const { revision } = (await put('/v1/kv/a', 2)) as { revision: number }
-    expect(await send(touch, 'one')).toMatchObject({
-      revision: expect.toSatisfy((first: number) => first < revision)
-    })
+test('a repeated fenced touch leaves a later value', async () => {
+  start()
+  const token = `${await tokenOf(send(LOCK, 'lock'))}`
+  const headers = { 'keymesh-fence-key': 'job', 'keymesh-fence-token': token }
+  const touch = { line: 'POST /v1/kv/a/touch', json: { ttl: 60_000 }, headers }
+  await put('/v1/kv/a', 1)
+  await sendAndCrash(touch, 'one')
+  const { revision } = (await put('/v1/kv/a', 2)) as { revision: number }
+  expect(await send(touch, 'one')).toMatchObject({
+    revision: expect.toSatisfy((first: number) => first < revision)
   })
 })

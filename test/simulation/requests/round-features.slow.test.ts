@@ -103,7 +103,7 @@ test('large results under idempotency keys do not overfill a round', async () =>
     const send = (i: number) => {
       const responseData = new Uint8Array(1_000_000)
       const idempotent = { idempotency: idempotencyOf(kv, `request ${i}`), responseData }
-      const operation = { type: 'transact', inOrder: false, parts, idempotent } as const
+      const operation = { type: 'transact', parts, idempotent } as const
       const id = { session: '1'.repeat(32), seq: i + 1, ackedUpTo: 0, knownApplied: 1 }
       return new Promise((respond) =>
         replicas

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { ROUND_SEQS, ROUNDS_SINCE } from '../../../src/base/protocol/round.ts'
+import { ROUND_SEQS } from '../../../src/base/protocol/round.ts'
 import type { Work } from '../../../src/base/protocol/transaction.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
@@ -105,7 +105,7 @@ function orderCommand(digit: number): Uint8Array {
     group: groupOfPartition(partition),
     knownApplied: 1
   }))
-  return encodeCommand({ ...idOf(digit), operation: { type: 'transact', inOrder: false, parts } })
+  return encodeCommand({ ...idOf(digit), operation: { type: 'transact', parts } })
 }
 
 /** The PREPARE of a round that has no coordinator. Each key is a chain, in STOCK's partition. */
@@ -191,12 +191,6 @@ test('the batches that follow an aborted one waste no rounds', async () => {
   })
 })
 
-test('before the upgrade they commit one by one', async () => {
-  await runProgram('old', { ...SHAPE, version: ROUNDS_SINCE - 1 }, async (program) => {
-    expect(await shop(program, 90, inBatch)).toBeGreaterThan(200)
-  })
-})
-
 test('a watch sees every value of a counter', async () => {
   await runProgram('watched', SHAPE, async (program) => {
     const values: unknown[] = []
@@ -230,7 +224,7 @@ test('a transaction that is sent to the wrong anchor joins no round', async () =
       { ...adding(STOCKS[1] as string), group: other, knownApplied: 1 },
       { ...adding(STOCK), group: stock, knownApplied: 1 }
     ]
-    const operation = { type: 'transact', inOrder: false, parts } as const
+    const operation = { type: 'transact', parts } as const
     const commands = [
       orderCommand(1),
       orderCommand(2),

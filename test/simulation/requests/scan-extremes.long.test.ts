@@ -7,7 +7,6 @@ import type { Entry } from '../../../src/client/api/key-api.ts'
 import { bytes } from '../../../src/client/codecs/codecs.ts'
 import { mirror } from '../../../src/client/watches/mirror.ts'
 import { ONE_NODE, runProgram } from '../../support/simulation/program.ts'
-import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 
 // Goal: scans match a sorted map even if pages end at unusual keys. Method: the keys consist of the
 // bytes that the key index escapes or that bound a range, and large values end the pages early.
@@ -61,87 +60,63 @@ function selected(model: Iterable<Stored>, range: ReturnType<typeof drawRange>):
     .sort((a, b) => compareBytes(a.key, b.key))
 }
 
-/** Makes the merged scans ask for a page of each partition, as clients before version 5 do. */
-function askForPagesOfPartitions({ clients }: SimulatedCluster): { count: number } {
-  const scans = { count: 0 }
-  for (const { router } of clients) {
-    const call = router.call.bind(router)
-    router.call = (operation, ...rest) => {
-      if (operation.kind !== 'merged-scan') return call(operation, ...rest)
-      scans.count++
-      return call({ ...operation, isOrdered: false }, ...rest)
-    }
-  }
-  return scans
-}
-
 test.each([
-  { ...ONE_NODE, partitions: 128, logs: 2, isOrdered: true },
-  { ...ONE_NODE, partitions: 8, logs: 2, isOrdered: false },
-  { nodes: 6, partitions: 16, logs: 4, isOrdered: true }
-])(
-  'binary and long keys in $partitions partitions, ordered: $isOrdered',
-  async ({ isOrdered, ...shape }) => {
-    const seed = `extremes ${shape.partitions}`
-    await runProgram(seed, shape, async ({ clients: [client], cluster, runtime }) => {
-      const unordered = isOrdered ? undefined : askForPagesOfPartitions(cluster)
-      const kv = client.namespace('', { codec: bytes })
-      const random = seededRandom(seed)
-      const model = new Map<string, Stored>()
-      for (let step = 0; step < STEPS; step++) {
-        const [key, other, value] = [drawKey(random), drawKey(random), drawValue(random)]
-        if (nameOf(key) === nameOf(other)) continue
-        // The scans below often find the intents of this transaction.
-        const isDelete = random.below(3) === 0
-        await kv.batch([
-          { put: key, value },
-          isDelete ? { delete: other } : { put: other, value: key }
-        ])
-        model.set(nameOf(key), { key, length: value.length })
-        if (isDelete) model.delete(nameOf(other))
-        else model.set(nameOf(other), { key: other, length: key.length })
-        if (random.below(4) === 0) await runtime.sleep(600)
+  { ...ONE_NODE, partitions: 128, logs: 2 },
+  { ...ONE_NODE, partitions: 8, logs: 2 },
+  { nodes: 6, partitions: 16, logs: 4 }
+])('binary and long keys in $partitions partitions', async (shape) => {
+  const seed = `extremes ${shape.partitions}`
+  await runProgram(seed, shape, async ({ clients: [client], runtime }) => {
+    const kv = client.namespace('', { codec: bytes })
+    const random = seededRandom(seed)
+    const model = new Map<string, Stored>()
+    for (let step = 0; step < STEPS; step++) {
+      const [key, other, value] = [drawKey(random), drawKey(random), drawValue(random)]
+      if (nameOf(key) === nameOf(other)) continue
+      // The scans below often find the intents of this transaction.
+      const isDelete = random.below(3) === 0
+      await kv.batch([
+        { put: key, value },
+        isDelete ? { delete: other } : { put: other, value: key }
+      ])
+      model.set(nameOf(key), { key, length: value.length })
+      if (isDelete) model.delete(nameOf(other))
+      else model.set(nameOf(other), { key: other, length: key.length })
+      if (random.below(4) === 0) await runtime.sleep(600)
 
-        const range = drawRange(random)
-        const [reverse, limit] = [random.below(2) === 0, 1 + random.below(30)]
-        const inRange = selected(model.values(), range).map(textOf)
-        const expected = (reverse ? inRange.reverse() : inRange).slice(0, limit)
-        const options = { ...range, reverse, limit }
-        const kind = random.below(4)
-        if (kind === 0) expect(await kv.count(range)).toBe(inRange.length)
-        else if (kind === 1)
-          expect(await kv.transaction((tx) => textsOf(tx.scan(options)))).toEqual(expected)
-        else {
-          const consistency = kind === 2 ? 'session' : 'strong'
-          expect(await textsOf(kv.scan({ ...options, consistency }))).toEqual(expected)
-        }
+      const range = drawRange(random)
+      const [reverse, limit] = [random.below(2) === 0, 1 + random.below(30)]
+      const inRange = selected(model.values(), range).map(textOf)
+      const expected = (reverse ? inRange.reverse() : inRange).slice(0, limit)
+      const options = { ...range, reverse, limit }
+      const kind = random.below(4)
+      if (kind === 0) expect(await kv.count(range)).toBe(inRange.length)
+      else if (kind === 1)
+        expect(await kv.transaction((tx) => textsOf(tx.scan(options)))).toEqual(expected)
+      else {
+        const consistency = kind === 2 ? 'session' : 'strong'
+        expect(await textsOf(kv.scan({ ...options, consistency }))).toEqual(expected)
       }
-      const prefixes = KEY_BYTES.map((byte) => Uint8Array.of(byte))
-      const all = [...model.values()].map(textOf).sort()
-      for (const reverse of [false, true])
-        expect((await textsOf(kv.scan({ prefixes, reverse }))).sort()).toEqual(all)
-      await using copy = await mirror(kv, { prefix: Uint8Array.of(0) })
-      expect(copy.size).toBe(selected(model.values(), { prefix: Uint8Array.of(0) }).length)
-      expect(unordered?.count).not.toBe(0)
-    })
-  }
-)
+    }
+    const prefixes = KEY_BYTES.map((byte) => Uint8Array.of(byte))
+    const all = [...model.values()].map(textOf).sort()
+    for (const reverse of [false, true])
+      expect((await textsOf(kv.scan({ prefixes, reverse }))).sort()).toEqual(all)
+    await using copy = await mirror(kv, { prefix: Uint8Array.of(0) })
+    expect(copy.size).toBe(selected(model.values(), { prefix: Uint8Array.of(0) }).length)
+  })
+})
 
-test.each([true, false])(
-  'a scan returns values that exceed one reply, ordered: %s',
-  async (isOrdered) => {
-    const shape = { ...ONE_NODE, partitions: 64 }
-    await runProgram('large values', shape, async ({ clients: [client], cluster }) => {
-      const unordered = isOrdered ? undefined : askForPagesOfPartitions(cluster)
-      const kv = client.namespace('', { codec: bytes })
-      const stored = Array.from({ length: 9 }, (_, i) => ({
-        key: Uint8Array.of(i),
-        length: 900_000
-      }))
-      for (const { key, length } of stored) await kv.put(key, new Uint8Array(length))
-      expect(await textsOf(kv.scan({}))).toEqual(stored.map(textOf))
-      expect(await textsOf(kv.scan({ reverse: true }))).toEqual(stored.map(textOf).reverse())
-      expect(unordered?.count).not.toBe(0)
-    })
-  }
-)
+test('a scan returns values that exceed one reply', async () => {
+  const shape = { ...ONE_NODE, partitions: 64 }
+  await runProgram('large values', shape, async ({ clients: [client] }) => {
+    const kv = client.namespace('', { codec: bytes })
+    const stored = Array.from({ length: 9 }, (_, i) => ({
+      key: Uint8Array.of(i),
+      length: 900_000
+    }))
+    for (const { key, length } of stored) await kv.put(key, new Uint8Array(length))
+    expect(await textsOf(kv.scan({}))).toEqual(stored.map(textOf))
+    expect(await textsOf(kv.scan({ reverse: true }))).toEqual(stored.map(textOf).reverse())
+  })
+})

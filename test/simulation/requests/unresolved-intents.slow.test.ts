@@ -24,7 +24,7 @@ function call(cluster: SimulatedCluster, operation: CallOperation): CallOutcome 
 
 function commit(cluster: SimulatedCluster, value: string, expiry = {}): void {
   const writes = KEYS.map((key) => ({ type: 'put', key, value: utf8(value), ...expiry }) as const)
-  const outcome = call(cluster, { kind: 'transact', checks: [], writes, inOrder: false })
+  const outcome = call(cluster, { kind: 'transact', checks: [], writes })
   expect(outcome).toMatchObject({ decision: { type: 'committed' } })
 }
 

@@ -75,7 +75,7 @@ class WatchFixture {
   }
 
   transact(writes: readonly DataOperation[]): void {
-    this.#end({ kind: 'transact', checks: [], writes, inOrder: false })
+    this.#end({ kind: 'transact', checks: [], writes })
   }
 
   leaderOf(group: number): SimulatedNode {

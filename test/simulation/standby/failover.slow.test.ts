@@ -6,8 +6,6 @@ import { mirror } from '../../../src/client/watches/mirror.ts'
 import { queue, schedule } from '../../../src/layers/queue/index.ts'
 import { promote } from '../../../src/layers/sealed-cluster/promote.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
-import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
-import { addressOf } from '../../../src/testing/simulation/node.ts'
 import { toArray } from '../../support/files/workload.ts'
 import { connectApplication } from './application.ts'
 import { backUp, startPair } from './fixture.ts'
@@ -75,8 +73,7 @@ test('every node of a replaced cluster refuses reads until a copier writes to it
   // Some nodes have no replica of partition 0, and some have none at all.
   const shape = { nodes: 4, partitions: 2, placement: 'partitions' } as const
   const { east, west, world, run, source, target, redis } = await start('reads', {}, shape)
-  const { sim, network, nodes } = east.cluster
-  const old = new SimulatedClient(sim, network, 'old', { seeds: [addressOf('node1')], version: 5 })
+  const { nodes } = east.cluster
   const keys = ['a', 'b', 'c', 'd', 'e']
   expect(redis(east).run('SET a 1')).toBe('OK')
   expect(problemsOf(east)).toEqual(Array(4).fill([]))
@@ -85,12 +82,11 @@ test('every node of a replaced cluster refuses reads until a copier writes to it
   await world.run(200)
   expect(problemsOf(east)).toEqual(Array(4).fill(['a switch has replaced this cluster']))
   expect(problemsOf(west)).toEqual([[]])
-  for (const router of [old.router, ...nodes.map(({ server }) => server?.localClient)])
+  for (const router of nodes.map(({ server }) => server?.localClient))
     for (const key of keys.map(utf8)) {
       const get = { kind: 'get', key, consistency: 'strong' } as const
       const outcome = new Promise((done) => router?.call(get, { timeoutMs: 1_000 }, done))
-      const code = router === old.router ? 'unavailable' : 'wrong_cluster'
-      expect(await run(outcome)).toMatchObject({ failure: { code } })
+      expect(await run(outcome)).toMatchObject({ failure: { code: 'wrong_cluster' } })
     }
   await expect(run(toArray(source.kv.scan({})))).rejects.toThrow('has replaced')
   await expect(run(source.kv.getMany(keys))).rejects.toThrow('has replaced')

@@ -17,9 +17,3 @@ test.each([
   const { roles, removedKeys } = policyOf(await run(fullMapOf(target)))
   expect({ roles, removedKeys }).toEqual({ roles: [role], removedKeys: ids })
 })
-
-test('a cluster of version 6 records no removal, so that it can go back', async () => {
-  const { target, run } = await startPair('too early', { version: 6 })
-  const change = changePolicy(target.context, { type: 's3 remove-key', id: 'KM1' }, 5_000)
-  await expect(run(change)).rejects.toMatchObject({ code: 'too_few_nodes' })
-})

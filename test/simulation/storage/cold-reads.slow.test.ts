@@ -82,8 +82,7 @@ const OPERATIONS: readonly CallOperation[] = [
   {
     kind: 'transact',
     checks: keysFrom(30).map((key) => ({ type: 'exists', key, exists: true })),
-    writes: keysFrom(36).map((key) => ({ type: 'put', key, value })),
-    inOrder: false
+    writes: keysFrom(36).map((key) => ({ type: 'put', key, value }))
   },
   {
     kind: 'scan',

@@ -16,7 +16,7 @@ import { Fixture, KEYS } from './repair-fixture.ts'
 
 const deleteOf = (key: string): CallOperation => ({ kind: 'mutate', operation: drop(key) })
 const deletesOf = (keys: readonly string[]): CallOperation => {
-  return { kind: 'transact', checks: [], writes: keys.map(drop), inOrder: false }
+  return { kind: 'transact', checks: [], writes: keys.map(drop) }
 }
 const keyCountOn = (node: SimulatedNode): number =>
   [...serverOf(node).nodeReplicas.replicas()].reduce((sum, { state }) => sum + state.keyCount, 0)
@@ -62,7 +62,7 @@ test.each([
 test('a transaction with more touches than fit its size limit is rejected', () => {
   const { cluster } = new Fixture(ONE_NODE)
   const writes = KEYS.slice(0, 9).map((key) => ({ type: 'touch', key: utf8(key) }) as const)
-  const call = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  const call = { kind: 'transact', checks: [], writes } as const
   const outcome = awaitResult(cluster, (done) => cluster.clients[0]?.call(call, 5_000, done))
   expect(JSON.stringify(outcome)).toContain('the transaction has 9 touches; the maximum is 8')
 })

@@ -4,7 +4,6 @@ import {
   decodeClusterMap,
   encodeClusterMap
 } from '../../../src/base/protocol/cluster-map.ts'
-import { mapFor } from '../../../src/base/protocol/map-downgrade.ts'
 import { ONE_NODE } from '../../support/simulation/program.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { HOUR_MS, historiesOn, historyBytesOn, setSettings } from './history-fixture.ts'
@@ -24,8 +23,6 @@ test('all partitions follow the setting when its change returns', () => {
     since: 3,
     lastOff: 2
   })
-  // The last format that a client of version 3 knows.
-  expect(encodeClusterMap(mapFor(3, map))[0]).toBeLessThanOrEqual(5)
 })
 
 test('old changes are trimmed, even in the open block, and then the log stands still', () => {

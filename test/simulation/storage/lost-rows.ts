@@ -4,7 +4,7 @@ import type { Operation } from '../../../src/base/protocol/command.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
-import type { WorkCheck } from '../../../src/base/protocol/transaction.ts'
+import type { RetiredType, WorkCheck } from '../../../src/base/protocol/transaction.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { isSavedRow } from '../../../src/core/state/backup/rows.ts'
 import { isPageRow } from '../../../src/core/state/redis/pages.ts'
@@ -36,7 +36,6 @@ export interface LossOptions {
 
 interface Case {
   readonly logs?: number
-  readonly version?: number
   readonly needsHistory?: true
   /** Whether the entry needs no value, so that no key may fail afterwards. */
   readonly isBlind?: true
@@ -86,7 +85,6 @@ const REPLACES: Case = {
 }
 const TRANSACTIONS = [ADDS, COMPARES, MISMATCHES, REPLACES]
 const inTwoPhases = (cases: readonly Case[]) => cases.map((one) => ({ ...one, logs: PARTITIONS }))
-const inVersion6 = (one: Case): Case => ({ ...one, version: 6 })
 const withRecord = (one: Case): Case => ({
   ...one,
   logs: PARTITIONS,
@@ -129,7 +127,10 @@ const withSavedRow = (act: Case['act']): Case => ({
 /** Its rows are neither values nor copies of them. The only replica cannot do without those. */
 const NO_VALUES: readonly Case[] = []
 
-export const CASES: { readonly [Type in TypeWithRows]: readonly Case[] } = {
+/** A RESOLVE applies the same intents as that of a round. */
+export const CASES: {
+  readonly [Type in Exclude<TypeWithRows, RetiredType | 'resolve'>]: readonly Case[]
+} = {
   put: [{ isBlind: true, act: (run) => run.mutate(put('a', 'new')), after: { a: 'new' } }],
   delete: [
     {
@@ -164,14 +165,9 @@ export const CASES: { readonly [Type in TypeWithRows]: readonly Case[] } = {
   ],
   history: NO_VALUES,
   transact: TRANSACTIONS,
-  create: TRANSACTIONS.map(withRecord).map(inVersion6),
-  prepare: inTwoPhases([ADDS, REPLACES]).map(inVersion6),
-  decide: inTwoPhases([ADDS, REPLACES]).map(inVersion6),
-  commit: [ADDS, REPLACES].map(withRecord).map(inVersion6),
   abort: NO_VALUES,
-  resolve: inTwoPhases([ADDS, REPLACES]).map(inVersion6),
   'prepare-round': inTwoPhases([ADDS, REPLACES]),
-  'decide-round': [...inTwoPhases([ADDS, REPLACES]), ...[ADDS, REPLACES].map(withRecord)],
+  'decide-round': [...inTwoPhases([ADDS, REPLACES]), ...TRANSACTIONS.map(withRecord)],
   'resolve-round': inTwoPhases([ADDS, REPLACES]),
   renew: NO_VALUES,
   release: [leased(600_000, (run) => run.release('a'))],
@@ -267,7 +263,6 @@ class LossRun {
       replicas: 1,
       partitions: PARTITIONS,
       logs: one.logs ?? 1,
-      ...(one.version && { version: one.version }),
       clients: 1,
       history: options.hasHistory || one.needsHistory ? { historyMs: 3_600_000 } : undefined,
       limits: { ...inFiles, ...inChunks }
@@ -406,7 +401,7 @@ class LossRun {
   transact(checks: readonly WorkCheck[], writes: readonly DataOperation[]): boolean {
     const idempotent = { idempotency: this.idempotency(), responseData: utf8('') }
     const more = this.isIdempotent ? { idempotent } : {}
-    const outcome = this.#call({ kind: 'transact', checks, writes, inOrder: false, ...more })
+    const outcome = this.#call({ kind: 'transact', checks, writes, ...more })
     return outcome.ok && outcome.kind === 'transact' && outcome.decision.type === 'committed'
   }
 

@@ -161,7 +161,7 @@ function checkCleanup(cluster: SimulatedCluster, nodes: readonly SimulatedNode[]
   })
   write(cluster, put)
   write(cluster, { type: 'touch', key })
-  call(cluster, { kind: 'transact', checks: [], writes: [{ type: 'delete', key }], inOrder: false })
+  call(cluster, { kind: 'transact', checks: [], writes: [{ type: 'delete', key }] })
   for (const restore of restores) restore()
 }
 

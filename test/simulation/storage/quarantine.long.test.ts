@@ -156,7 +156,7 @@ test.each([1, PARTITIONS])(
         { type: 'delete', key: utf8(other) },
         { type: 'touch', key: utf8(key) }
       ] as const
-      const failure = fixture.call({ kind: 'transact', checks: [], writes, inOrder: false })
+      const failure = fixture.call({ kind: 'transact', checks: [], writes })
       expect(failure).toMatch(logs === 1 ? /^unavailable: the value of/ : /^(aborted|unavailable)/)
       fixture.data.calls.get(other)
       fixture.data.calls.finish()

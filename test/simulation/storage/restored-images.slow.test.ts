@@ -147,14 +147,3 @@ test('after ten minutes, a majority of the images serves without the others', ()
   cluster.clients[0]?.restart()
   expect(missingKeys(cluster, KEYS)).toEqual([])
 })
-
-test('a build of version 6 refuses a directory with a new cluster id', () => {
-  const { sim, nodes } = startCluster('older', 3, 0, { version: 6 })
-  const node = nodes[0] as SimulatedNode
-  node.kill(false)
-  const format = () =>
-    JSON.parse(Buffer.from(node.disk.read('identity.json', 0, 4_096)).toString()).format
-  expect(format()).toBe(6)
-  accept(sim, node)
-  expect(format()).toBe(7)
-})

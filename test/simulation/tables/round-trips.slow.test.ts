@@ -10,12 +10,12 @@ import { runShop } from './visitors-fixture.ts'
 
 const BY_INDEX = { where: { ...where, column: 0 }, orderBy: 'rank' } as const
 const CLUSTERS = [
-  { run: test, nodes: 3, version: 7, isSpread: false },
-  { run: longTest, nodes: 6, version: 6, isSpread: true }
+  { run: test, nodes: 3, isSpread: false },
+  { run: longTest, nodes: 6, isSpread: true }
 ]
 
-for (const { run, nodes, version, isSpread } of CLUSTERS) {
-  run(`a page needs few round trips to ${nodes} nodes of version ${version}`, () =>
+for (const { run, nodes, isSpread } of CLUSTERS) {
+  run(`a page needs few round trips to ${nodes} nodes`, () =>
     runShop(
       'trips',
       async (shop) => {
@@ -48,8 +48,7 @@ for (const { run, nodes, version, isSpread } of CLUSTERS) {
         expect((await step('move', () => live.next())).value).toEqual(rows.slice(-21, -1).reverse())
         expect(trips).toEqual({ open: 1, first: 2, key: 2, index: 2, list: 1, count: 2, move: 0 })
       },
-      nodes,
-      { version }
+      nodes
     )
   )
 }

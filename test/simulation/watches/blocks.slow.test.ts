@@ -17,7 +17,7 @@ const FORGETFUL = { limits: { recentChangesMax: 1 } }
 const WITH_PREVIOUS = { stamps: true, history: { since: 0, previous: true, closeUpTo: 0 } }
 
 function transact(fixture: HistoryFixture, writes: readonly DataOperation[]): void {
-  const call = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  const call = { kind: 'transact', checks: [], writes } as const
   const outcome = awaitResult(fixture.cluster, (done) =>
     fixture.context.call(call, { timeoutMs: 5_000 }, done)
   )

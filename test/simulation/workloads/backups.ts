@@ -142,7 +142,7 @@ export class BackupWorkload implements Workload {
       return { type: 'increment', key: utf8(workers.oneOf(ACCOUNTS)), by }
     })
     if (workers.random.below(3) === 0) writes.push(note)
-    return { kind: 'transact', checks: [], writes, inOrder: false }
+    return { kind: 'transact', checks: [], writes }
   }
 
   /** Makes pages tiny, and leaves out some write pauses, on which safety must not depend. */

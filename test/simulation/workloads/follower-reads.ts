@@ -108,7 +108,7 @@ export class FollowerReadWorkload implements Workload {
       const writes = lists.map(({ list, text }) => {
         return { type: 'put', key: utf8(list), value: utf8(`${text}${element} `) } as const
       })
-      const operation = { kind: 'transact', checks, writes, inOrder: false } as const
+      const operation = { kind: 'transact', checks, writes } as const
       this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, (outcome) => {
         const isDone = outcome.ok && outcome.kind === 'transact'
         if (!isDone || outcome.decision.type !== 'committed') return done()

@@ -296,8 +296,7 @@ export class LockWorkload implements Workload {
         const operation = {
           kind: 'transact',
           checks: [{ type: 'lock', ...nameOf(attempt), token }],
-          writes: [{ type: 'put', key: this.#listOf(lock), value }],
-          inOrder: this.#random.below(4) === 0
+          writes: [{ type: 'put', key: this.#listOf(lock), value }]
         } as const
         // Some holders release the lock while their write is in flight.
         const releasesEarly = attempt.isHasty || this.#random.below(6) === 0

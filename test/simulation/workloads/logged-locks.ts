@@ -71,8 +71,7 @@ export class LoggedLockWorkload implements Workload {
   #transact(caller: Caller, checks: readonly Check[]): void {
     const { random } = this.#workers
     const keys = random.below(3) === 0 ? [this.#workers.oneOf(this.#keys)] : this.#keys
-    const inOrder = random.below(4) === 0
-    this.#call(caller, { kind: 'transact', checks, writes: keys.map(putOf), inOrder })
+    this.#call(caller, { kind: 'transact', checks, writes: keys.map(putOf) })
   }
 
   #lock(caller: Caller, operation: LockOperation, done?: (outcome: CallOutcome) => void): void {

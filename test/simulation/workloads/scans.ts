@@ -95,9 +95,7 @@ export class ScanWorkload implements Workload {
     const writes = [...keys.values()].map((key) => this.#write(key))
     const [write] = writes as [DataOperation]
     const operation: CallOperation =
-      count === 1
-        ? { kind: 'mutate', operation: write }
-        : { kind: 'transact', checks: [], writes, inOrder: this.#workers.random.below(2) === 0 }
+      count === 1 ? { kind: 'mutate', operation: write } : { kind: 'transact', checks: [], writes }
     this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, (outcome) => {
       if (outcome.ok && outcome.kind === 'mutate') this.#onReturned(outcome)
     })
@@ -210,7 +208,7 @@ export class ScanWorkload implements Workload {
   #setsOf({ mergeableGroups }: Caller, query: GroupsQuery): MergedSet[] {
     if (query.consistency === 'session' || this.#workers.random.below(2) === 0)
       return mergeableGroups?.(query) ?? []
-    return [{ groups: query.groups.map((group) => ({ group, applied: 0 })), isOrdered: true }]
+    return [{ groups: query.groups.map((group) => ({ group, applied: 0 })) }]
   }
 
   /** Lowers the page size, so that few keys span several pages. */
@@ -219,9 +217,7 @@ export class ScanWorkload implements Workload {
       const { random } = this.#workers
       const entriesMax = Math.min(operation.scan.entriesMax, 1 + random.below(KEYS))
       const share = 1 + random.below(Math.min(entriesMax, operation.share))
-      // Released clients ask for a page of each group.
-      const isOrdered = random.below(4) > 0
-      return { ...operation, scan: { ...operation.scan, entriesMax }, share, isOrdered }
+      return { ...operation, scan: { ...operation.scan, entriesMax }, share }
     }
     if (operation.kind !== 'scan') return operation
     const entriesMax = 1 + this.#workers.random.below(6)

@@ -285,8 +285,7 @@ export class TransactionWorkload implements Workload {
     work: { readonly checks: readonly Check[]; readonly writes: readonly DataOperation[] },
     completion: (completion: Completion) => void
   ): void {
-    const inOrder = this.#random.below(4) === 0
-    this.#call(caller, { kind: 'transact', inOrder, ...work }, (outcome) => {
+    this.#call(caller, { kind: 'transact', ...work }, (outcome) => {
       if (!outcome.ok) completion(completionOfFailure(outcome))
       else if (outcome.kind === 'transact') completion(outcome.decision)
       else throw new Violation(`a transaction was answered as ${outcome.kind}`)

@@ -83,7 +83,7 @@ export class TtlWorkload implements Workload {
     const value = utf8('rewritten')
     const checks = keys.map((key) => ({ type: 'exists', key, exists: true }) as const)
     const writes = keys.map((key) => ({ type: 'put', key, value, keepTtl: true }) as const)
-    const operation = { kind: 'transact', checks, writes, inOrder: false } as const
+    const operation = { kind: 'transact', checks, writes } as const
     this.#call(this.#workers.randomCaller(), operation, () => {})
   }
 

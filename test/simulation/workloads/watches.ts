@@ -254,9 +254,9 @@ class CheckedWatch {
       ...(preferredNode === undefined ? {} : { preferredNode })
     }
     const { map } = view
-    const { clusterId, clusterVersion } = map
+    const { clusterId } = map
     const groups = request.groupsOf(map.settings.partitions)
-    this.#watched = { clusterId, clusterVersion, partitions: map.settings.partitions, groups }
+    this.#watched = { clusterId, partitions: map.settings.partitions, groups }
     this.#isCovered = this.#deps.changes.trackCoverage(
       ({ oldestPosition }, group) => oldestPosition <= this.#completedPosition(group)
     )

@@ -104,8 +104,7 @@ export class WriteSkewWorkload implements Workload {
   }
 
   #call(caller: Caller, work: Work, done: () => void): void {
-    const inOrder = this.#workers.random.below(4) === 0
-    const operation = { kind: 'transact', inOrder, ...work } as const
+    const operation = { kind: 'transact', ...work } as const
     this.#workers.call(caller, { operation, timeoutMs: TIMEOUT_MS }, done)
   }
 }

@@ -14,14 +14,15 @@ const RELEASES = {
   3: '1991772d',
   4: 'b8d27e3a',
   5: '66a8056e',
-  6: '4715f610'
+  6: '4715f610',
+  7: 'd55b8d371'
 } as const
 const ROOT = join(import.meta.dirname, '..', '..', '..')
 
 export type Release = keyof typeof RELEASES
 
 export const ALL_RELEASES = Object.keys(RELEASES).map(Number) as readonly Release[]
-export const LATEST_RELEASE: Release = 6
+export const LATEST_RELEASE: Release = 7
 
 export interface Build {
   /** The path of `bin/keymesh.js`. */
@@ -38,10 +39,6 @@ export function releasedBuild(version: Release): Build | undefined {
   const hash = findRelease(version)
   return hash === undefined ? undefined : buildIn(buildCommit(hash))
 }
-
-/** Oldest first. */
-export const releasedBuilds = (): Build[] =>
-  ALL_RELEASES.flatMap((version) => releasedBuild(version) ?? [])
 
 /**
  * Lets `load` import files from the `src` of a release. From version 3 on, a build is bundled and

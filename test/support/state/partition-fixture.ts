@@ -49,7 +49,7 @@ export const prepare = (work: Work): Operation => ({
   work
 })
 export const transact = (work: Work): Operation => {
-  return { type: 'transact', inOrder: false, parts: [{ group: 1, knownApplied: 0, ...work }] }
+  return { type: 'transact', parts: [{ group: 1, knownApplied: 0, ...work }] }
 }
 export const COMMIT = { type: 'commit', term: 1, votes: [] } as const
 export const ABORT: TransactionOperation = { type: 'abort', why: 'ended', knownApplied: 0 }

@@ -76,7 +76,7 @@ export function transactionOperations(
   const ids = fc.array(fc.record({ session, seq: count }), { maxLength: 3 })
   const term = count.map((number) => Math.min(number, LOG_NUMBER_MAX))
   return fc.oneof(
-    fc.record({ type: fc.constant('transact' as const), inOrder: fc.boolean(), parts }),
+    fc.record({ type: fc.constant('transact' as const), parts }),
     fc.record({
       type: fc.constant('create' as const),
       others: fc.array(group, { maxLength: 4 }),

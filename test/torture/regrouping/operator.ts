@@ -2,7 +2,7 @@ import { setTimeout as wait } from 'node:timers/promises'
 import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
 import { bytes, connect, type KeyMesh } from '../../../src/client/index.ts'
 import { BIN, runCommand } from '../../support/processes/command.ts'
-import { releasedBuilds } from '../../support/processes/released.ts'
+import { LATEST_RELEASE, releasedBuild } from '../../support/processes/released.ts'
 import { TortureCluster } from '../cluster.ts'
 import type { FaultContext } from '../faults/fault.ts'
 import { killOne } from '../faults/kills.ts'
@@ -37,9 +37,10 @@ export class Operator {
     await this.#runProgram(BIN, args)
   }
 
-  /** Runs a command with the program of each release. */
+  /** Runs a command with the program of the previous release. */
   async runReleased(...args: readonly string[]): Promise<void> {
-    for (const { program } of releasedBuilds()) await this.#runProgram(program, args)
+    const released = releasedBuild(LATEST_RELEASE)
+    if (released !== undefined) await this.#runProgram(released.program, args)
   }
 
   async update(node: number): Promise<void> {

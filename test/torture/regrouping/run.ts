@@ -1,16 +1,11 @@
 import { runInSandbox, type Sandbox } from '../../../cluster/sandbox.ts'
-import {
-  CURRENT_BUILD,
-  LATEST_RELEASE,
-  releasedBuild,
-  releasedBuilds
-} from '../../support/processes/released.ts'
+import { CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../../support/processes/released.ts'
 import { NODES_MAX, PHASES, TOPOLOGY } from './phases.ts'
 import { readSeed, runPhases } from './run-phases.ts'
 
 // `npm test -- regrouping` updates and upgrades a released cluster, regroups it into sets of nodes,
 // and grows it from three to nine nodes. Each phase is a round of the torture test, with kills, and
-// with a client of every release.
+// with a released and a current client.
 
 const seed = readSeed('regrouping')
 if (seed !== undefined) await runInSandbox((sandbox) => run(sandbox, seed))
@@ -23,6 +18,6 @@ async function run(sandbox: Sandbox, seed: string): Promise<number> {
     topology: TOPOLOGY,
     nodesMax: NODES_MAX,
     initialProgram: released.programUrl,
-    clientBuilds: [...releasedBuilds(), CURRENT_BUILD]
+    clientBuilds: [released, CURRENT_BUILD]
   })
 }

@@ -70,7 +70,7 @@ export class ModelPessimisticLocks {
       this.#sets.onCommit(work)
     }
     const parts = [{ ...work, group: 1, knownApplied: 0 }]
-    const operation = { type: 'transact', inOrder: false, parts } as const
+    const operation = { type: 'transact', parts } as const
     const command = { session: '', seq: 0, ackedUpTo: 0, knownApplied: 0, operation }
     submit({
       bytes: new Uint8Array(0),

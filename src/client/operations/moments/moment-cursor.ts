@@ -1,10 +1,5 @@
 import { invalid } from '../../../base/protocol/errors.ts'
-import {
-  CLUSTER_TAG_PATTERN,
-  type ClusterId,
-  clusterTagOf,
-  type VersionedCluster
-} from '../../../base/protocol/ids.ts'
+import { CLUSTER_TAG_PATTERN, type ClusterId, clusterTagOf } from '../../../base/protocol/ids.ts'
 import type { Stamp } from '../../../base/protocol/stamp.ts'
 
 // The cursor of a moment is m1-CLUSTER-STAMP: the version, the result of `clusterTagOf`,
@@ -16,8 +11,8 @@ export type At = Date | string
 const CURSOR_PATTERN = new RegExp(`^m1-(${CLUSTER_TAG_PATTERN})-([0-9a-z]{1,11})$`)
 const BASE = 36
 
-export function formatMomentCursor(cluster: VersionedCluster, stamp: Stamp): string {
-  return `m1-${clusterTagOf(cluster)}-${stamp.toString(BASE)}`
+export function formatMomentCursor({ clusterId }: { clusterId: ClusterId }, stamp: Stamp): string {
+  return `m1-${clusterTagOf(clusterId)}-${stamp.toString(BASE)}`
 }
 
 /** `cluster` is the beginning of the cluster id. */

@@ -1,10 +1,10 @@
 import {
   CLUSTER_TAG_PATTERN,
+  type ClusterId,
   clusterTagOf,
   type GroupId,
   groupOfPartition,
-  partitionOfGroup,
-  type VersionedCluster
+  partitionOfGroup
 } from '../../../base/protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../../../base/protocol/limits.ts'
 import { OTHER_CLUSTER } from './foreign-cursor.ts'
@@ -30,7 +30,8 @@ const BASE = 36
 const CURSOR_PATTERN = new RegExp(`^1-(${CLUSTER_TAG_PATTERN})-([0-9a-z]{1,6})-([0-9a-z._~]+)$`)
 const POSITION_PATTERN = /^([0-9a-z]{1,11})(?:~([0-9a-z]{1,6}))?$/
 
-export interface WatchScope extends VersionedCluster {
+export interface WatchScope {
+  readonly clusterId: ClusterId
   readonly partitions: number
   /** One group, or the groups of all partitions in ascending order. */
   readonly groups: readonly GroupId[]
@@ -43,7 +44,7 @@ export function formatPosition({ position, count }: WatchPosition): string {
 
 export function formatCursor(scope: WatchScope, positions: readonly string[]): string {
   const { partitions, groups } = scope
-  const head = `${VERSION}-${clusterTagOf(scope)}-${partitions.toString(BASE)}-`
+  const head = `${VERSION}-${clusterTagOf(scope.clusterId)}-${partitions.toString(BASE)}-`
   const [first] = groups
   if (groups.length === partitions || first === undefined) return head + positions.join('.')
   return `${head}${partitionOfGroup(first).toString(BASE)}_${positions[0]}`

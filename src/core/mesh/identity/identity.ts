@@ -17,11 +17,12 @@ import {
 } from '../../../base/protocol/ids.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import { KEEP_DIRECTORY } from '../../storage/errors.ts'
+import { WRITTEN_VERSION_MIN } from '../../storage/layout/store-keys.ts'
 import { checksum } from '../../storage/log/log-records.ts'
 
 const IDENTITY_FILE = 'identity.json'
 /** Format 2 added the checksum field `check`. */
-const IDENTITY_FORMAT = 2
+const CHECKED_FORMAT_MIN = 2
 /**
  * From here on, the format is the cluster version, and the file may have `damageFoundIn`. Older
  * builds read it first, and so report a newer version instead of a map that they would take for
@@ -137,11 +138,11 @@ export function markClusterVersion(disk: Disk, { clusterVersion }: ClusterMap): 
 
 function currentFormat(disk: Disk): number {
   const format = identityFields(disk)?.format
-  return hasChecksum(format) ? format : IDENTITY_FORMAT
+  return Math.max(WRITTEN_VERSION_MIN, hasChecksum(format) ? format : 0)
 }
 
 const hasChecksum = (format: unknown): format is number =>
-  typeof format === 'number' && format >= IDENTITY_FORMAT && format <= PROTOCOL_VERSION
+  typeof format === 'number' && format >= CHECKED_FORMAT_MIN && format <= PROTOCOL_VERSION
 
 function identityFields(disk: Pick<Disk, 'size' | 'read'>): Record<string, unknown> | undefined {
   const bytes = readFile(disk, IDENTITY_FILE)
@@ -251,7 +252,7 @@ export function restorableFiles(
   disk: Disk,
   { identity, map, bootstrapMap }: MemberFiles
 ): readonly RestorableFile[] {
-  const format = Math.max(IDENTITY_FORMAT, Math.min(map.clusterVersion, PROTOCOL_VERSION))
+  const format = Math.max(WRITTEN_VERSION_MIN, Math.min(map.clusterVersion, PROTOCOL_VERSION))
   const mapFile = (name: string, saved: ClusterMap): RestorableFile => ({
     name,
     isIntact: () => readMapFile(disk, name) !== undefined,

@@ -1,5 +1,5 @@
 import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { Operation } from '../../../base/protocol/command.ts'
+import type { Command } from '../../../base/protocol/command.ts'
 import {
   commandSince,
   isOlderVersion,
@@ -57,12 +57,13 @@ export class Versions {
     return this.#map()?.clusterVersion ?? 1
   }
 
-  rejectionReason(operation: Operation): string | undefined {
+  rejectionReason(command: Command): string | undefined {
+    const { operation } = command
     if (operation.type === 'change-cluster' && operation.change.type === 'upgrade') {
       return this.#upgradeRejectionReason(operation.change.version)
     }
     if (!isOlderVersion(this.cluster)) return undefined
-    const since = commandSince(operation)
+    const since = commandSince(command)
     return since > this.cluster ? upgradeRequiredMessage(since, this.cluster) : undefined
   }
 

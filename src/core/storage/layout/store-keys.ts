@@ -30,6 +30,11 @@ import { DATA_PREFIX } from '../../state/rows/row-keys.ts'
 export type Generation = number
 
 export const VERSION_KEY: Uint8Array = Uint8Array.of(0x00, 0x76)
+/**
+ * Any write may use the formats of this version, whatever the version of the cluster. So it is
+ * stored before anything else, and locks older builds out.
+ */
+export const WRITTEN_VERSION_MIN = 6
 const POINTER = 0x70
 const STALE = 0x67
 const VALUE_INDEX = 0x69

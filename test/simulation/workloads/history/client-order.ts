@@ -63,10 +63,9 @@ export class ClientOrder {
       {
         kind: 'transact',
         checks: [{ type: 'exists', key: other, exists: true }],
-        writes: [put],
-        inOrder: false
+        writes: [put]
       },
-      { kind: 'transact', checks: [], writes: [put, { ...put, key: other }], inOrder: false }
+      { kind: 'transact', checks: [], writes: [put, { ...put, key: other }] }
     ])
   }
 

@@ -7,7 +7,6 @@ import {
   encodeCommand,
   operationTypeOf
 } from '../../../../src/base/protocol/command.ts'
-import { commandSince, downgradeBody } from '../../../../src/base/protocol/formats.ts'
 import { decodeRead, encodeRead, type ReadRecord } from '../../../../src/base/protocol/read.ts'
 import { SCAN_PAGE } from '../../../../src/base/protocol/scan.ts'
 import { decodeWatchResponse, encodeWatchResponse } from '../../../../src/base/protocol/watch.ts'
@@ -28,27 +27,16 @@ const anyRecord: fc.Arbitrary<ReadRecord> = fc
       : { ...record, ...ends, attributes: recordAttributes }
   })
 
-function withoutAttributes<T extends { readonly attributes?: Attributes }>(record: T): object {
-  const { attributes: _, ...rest } = record
-  return rest
-}
-
-test('reads, scans and watches carry attributes, except for version 1', async () => {
+test('reads, scans and watches carry attributes', async () => {
   await fc.assert(
     fc.property(fc.array(anyRecord, { minLength: 1, maxLength: 5 }), (records) => {
       const [record] = records as [(typeof records)[number]]
       const read = encodeRead(record, 1_000)
       expect(decodeRead(read)).toEqual({ record })
-      expect(decodeRead(downgradeBody(1, 'get', read))).toEqual({
-        record: withoutAttributes(record)
-      })
 
       const entries = records.map((one, i) => ({ key: Uint8Array.of(i + 1), ...one }))
       const page = SCAN_PAGE.encode({ entries, next: undefined })
       expect(SCAN_PAGE.decode(page).entries).toEqual(entries)
-      expect(SCAN_PAGE.decode(downgradeBody(1, 'scan', page)).entries).toEqual(
-        entries.map(withoutAttributes)
-      )
 
       const changes = entries.map(({ expiresAt: _, expiresInMs: __, ...one }, i) => {
         return { position: i + 1, ordinal: 0, expired: false, ...one }
@@ -56,35 +44,21 @@ test('reads, scans and watches carry attributes, except for version 1', async ()
       const header = { group: 1, verdict: 'ok', upTo: 9, applied: 9 } as const
       const answer = encodeWatchResponse([{ ...header, changes }])
       expect(decodeWatchResponse(answer)).toEqual([{ ...header, changes }])
-      const older = decodeWatchResponse(downgradeBody(1, 'watch', answer))
-      expect(older).toEqual([{ ...header, changes: changes.map(withoutAttributes) }])
-
-      for (const [kind, body] of [
-        ['get', read],
-        ['scan', page],
-        ['watch', answer]
-      ] as const) {
-        expect(downgradeBody(2, kind, body)).toBe(body)
-        if (records.every((one) => !('attributes' in one)))
-          expect(downgradeBody(1, kind, body)).toBe(body)
-      }
     })
   )
 })
 
-test('a put with a content encoding needs version 2, also when nested', () => {
+test('a put with a content encoding survives its encoding, also when nested', () => {
   const put = { type: 'put', key: utf8('a'), value: utf8('b'), ttlMs: 5 } as const
   const encoded = { ...put, contentEncoding: 'gzip' }
   const idempotency = { key: utf8('k'), digest: new Uint8Array(32), notAfter: 1 }
   const part = { checks: [], writes: [encoded], group: 1, knownApplied: 0 }
-  const transact = { type: 'transact', inOrder: false, parts: [part] } as const
-  expect(commandSince(put)).toBe(1)
+  const transact = { type: 'transact', parts: [part] } as const
   for (const operation of [
     encoded,
     { type: 'once', idempotency, operation: encoded } as const,
     transact
   ]) {
-    expect(commandSince(operation)).toBe(2)
     const command = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 0, operation }
     expect(decodeCommand(encodeCommand(command))).toEqual(command)
     expect(operationTypeOf(encodeCommand(command))).toBe(operation.type)

@@ -43,7 +43,7 @@ describe.each([
         }
       }
     }
-    const bytes = encodeHealthReport({ ...reportOf(sent), slowSyncMs: sent, flushMs: sent }, 5)
+    const bytes = encodeHealthReport({ ...reportOf(sent), slowSyncMs: sent, flushMs: sent })
     const { slowSyncMs = 0, flushMs = 0, ...rest } = decodeHealthReport(bytes)
     expect(rest).toMatchObject(reportOf(received))
     expect([slowSyncMs, flushMs]).toEqual([received, received])

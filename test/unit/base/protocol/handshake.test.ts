@@ -60,17 +60,12 @@ test('a truncated hello is rejected at every length', () => {
   }
 })
 
-test('trailing fields are ignored from version 2 on', () => {
-  const more = (version: number): Uint8Array =>
-    new ByteWriter()
-      .raw(encodeHello({ ...CLIENT_HELLO, version }))
-      .text('new')
-      .finish()
-  for (const version of [2, 3]) expect(decodeHello(more(version)).client).toBe(true)
-  expect(() => decodeHello(more(1))).toThrow(Malformed)
+test('trailing fields are ignored', () => {
+  const more = new ByteWriter().raw(encodeHello(CLIENT_HELLO)).text('new').finish()
+  expect(decodeHello(more)).toEqual(CLIENT_HELLO)
 })
 
-test('the encoding of a version 1 hello is unchanged', () => {
+test('the hello of version 1 is understood, so that its sender can be told to update', () => {
   const id = '0123456789abcdef'.repeat(2)
   const own = { client: false, clusterId: id, nodeId: 'n', storeId: id, bootCount: 3 } as const
   const incarnation = {
@@ -81,11 +76,9 @@ test('the encoding of a version 1 hello is unchanged', () => {
     expect: 7
   } as const
   const at = { addresses: ['/a', '/b'], http: 'h', zone: 'z' } as const
-  const bytes = encodeHello({ version: 1, ...own, ...incarnation, ...at })
   const ids = Buffer.from(id).toString('hex')
-  expect(Buffer.from(bytes).toString('hex')).toBe(
-    `010220${ids}016e20${ids}03ac0205060702022f61022f620168017a`
-  )
+  const bytes = Buffer.from(`010220${ids}016e20${ids}03ac0205060702022f61022f620168017a`, 'hex')
+  expect(decodeHello(bytes)).toEqual({ version: 1, ...own, ...incarnation, ...at })
 })
 
 test('a node without an id and a client with one are rejected', () => {

@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { requestSince } from '../../../../src/base/protocol/formats.ts'
 import {
   decodeMergedReply,
   decodeMergedScan,
@@ -17,8 +16,7 @@ const PARTITIONS = 4
 const limits = { entriesMax: 10, bytesMax: 1_000 }
 const scan = { start: utf8('a'), end: undefined, reverse: true, keysOnly: false, ...limits }
 const groups = [1, 2, 3].map((group) => ({ group, applied: 0 }))
-const PLAIN = { groups, scan, share: 2 }
-const ORDERED = { ...PLAIN, isOrdered: true }
+const REQUEST = { groups, scan, share: 2 }
 const EXPIRY = { revision: 9, expiresAt: 500 }
 const PAGE: MergedPage = {
   served: [
@@ -39,29 +37,25 @@ const PAGE: MergedPage = {
   next: utf8('c')
 }
 
-test('an ordered request needs version 5, with or without folders', () => {
+test('a request survives its encoding, with or without folders', () => {
   for (const folders of [undefined, { offset: 2, delimiter: utf8('/') }]) {
-    const body = encodeMergedScan({ ...ORDERED, folders })
-    expect(decodeMergedScan(body)).toEqual({ ...ORDERED, folders })
-    expect(requestSince({ kind: 'merged-scan', body })).toBe(5)
+    const body = encodeMergedScan({ ...REQUEST, folders })
+    expect(decodeMergedScan(body)).toEqual({ ...REQUEST, folders })
   }
 })
 
-test.each([PLAIN, ORDERED])(
-  'a reply decodes to one page in order, unless it is cut off',
-  (request) => {
-    const body = encodeMergedReply(request, PAGE)
-    const entries = PAGE.entries.map(({ entry }) => entry)
-    expect(decodeMergedReply(request, body)).toEqual({ ...PAGE, entries })
-    for (let length = 0; length < body.length; length++)
-      expect(() => decodeMergedReply(request, body.subarray(0, length))).toThrow(Malformed)
-  }
-)
+test('a reply decodes to one page in order, unless it is cut off', () => {
+  const body = encodeMergedReply(PAGE)
+  const entries = PAGE.entries.map(({ entry }) => entry)
+  expect(decodeMergedReply(REQUEST, body)).toEqual({ ...PAGE, entries })
+  for (let length = 0; length < body.length; length++)
+    expect(() => decodeMergedReply(REQUEST, body.subarray(0, length))).toThrow(Malformed)
+})
 
 test('a session hides the keys that it has seen expire, in their partition only', () => {
   const seen = groups.map((one) => (one.group === 2 ? { ...one, observedExpiry: EXPIRY } : one))
-  const operation = { kind: 'merged-scan', ...ORDERED, groups: seen, consistency: 'session' }
-  const reply = { body: encodeMergedReply(ORDERED, PAGE) } as Reply
+  const operation = { kind: 'merged-scan', ...REQUEST, groups: seen, consistency: 'session' }
+  const reply = { body: encodeMergedReply(PAGE) } as Reply
   const outcome = readMergedScan(
     reply,
     {} as GroupRoute,

@@ -1,9 +1,7 @@
 import { expect, test } from 'vitest'
 import { concatBytes, Malformed, utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { CODES, type Code } from '../../../../src/base/protocol/errors.ts'
 import { decodeFrame } from '../../../../src/base/protocol/frame.ts'
 import {
-  codeFor,
   decodeCancel,
   decodeReply,
   decodeRequest,
@@ -74,7 +72,7 @@ test('a reply round-trips for each outcome', () => {
     { ...REPLY, outcome: 'unknown', code: 'unknown_outcome' },
     { ...REPLY, code: 'overloaded', leader: '' }
   ]
-  for (const reply of replies) expect(roundTrip(encodeReply(reply, 1), decodeReply)).toEqual(reply)
+  for (const reply of replies) expect(roundTrip(encodeReply(reply), decodeReply)).toEqual(reply)
 })
 
 test('an overlong message is truncated', () => {
@@ -101,7 +99,7 @@ function* corruptedHeads(head: readonly unknown[]): Generator<readonly unknown[]
 test('every field is checked', () => {
   const cases = [
     [encodeRequest(REQUEST), decodeRequest],
-    [encodeReply(REPLY, 1), decodeReply],
+    [encodeReply(REPLY), decodeReply],
     [encodeCancel(1), decodeCancel]
   ] as const
   for (const [parts, decode] of cases) {
@@ -114,7 +112,7 @@ test('every field is checked', () => {
 
 test('extra fields are ignored only in replies', () => {
   const [reply, request, cancel] = [
-    encodeReply(REPLY, 4, 7),
+    encodeReply(REPLY, 7),
     encodeRequest(REQUEST, 7),
     encodeCancel(1)
   ]
@@ -125,32 +123,9 @@ test('extra fields are ignored only in replies', () => {
   expect(() => decodeCancel(cancel?.head ?? [], cancel?.body ?? NOTHING)).toThrow(Malformed)
 })
 
-/** Version 1 closes the link when a reply has any other code. */
-const CODES_OF_VERSION_1 = new Set(
-  `invalid_argument unauthenticated forbidden not_found unknown_node unknown_route not_a_number
-  contention locked lock_lost too_few_nodes compacted conflict fenced too_large idempotency_reused
-  overloaded internal unavailable timeout unknown_outcome closed undecodable not_leader wrong_epoch
-  session_expired stale_request wrong_cluster`.split(/\s+/)
-)
-
-test('version 1 receives only the codes and fields that it knows', () => {
-  for (const code of Object.keys(CODES) as Code[]) {
-    const { head } = decodeFrame(concatBytes(encodeReply({ ...REPLY, code }, 1)))
-    expect(CODES_OF_VERSION_1, code).toContain(head[3])
-    expect(head).toHaveLength(9)
-  }
-})
-
-test('a new code is replaced only for versions that predate it', () => {
-  const newer = { fenced: { since: 3, fallback: 'conflict' } } as const
-  const read = [1, 2, 3, 4].map((version) => codeFor('fenced', version, newer))
-  expect(read).toEqual(['conflict', 'conflict', 'fenced', 'fenced'])
-  expect(codeFor('locked', 1, newer)).toBe('locked')
-})
-
 test('an unknown kind, consistency, outcome or code is rejected', () => {
   const request = decodeFrame(concatBytes(encodeRequest(REQUEST)))
-  const reply = decodeFrame(concatBytes(encodeReply(REPLY, 1)))
+  const reply = decodeFrame(concatBytes(encodeReply(REPLY)))
   expect(() => decodeRequest(request.head.with(0, 2), request.body)).toThrow(Malformed)
   expect(() => decodeRequest(request.head.with(2, 50), request.body)).toThrow(Malformed)
   expect(() => decodeRequest(request.head.with(7, 3), request.body)).toThrow(Malformed)

@@ -6,9 +6,8 @@ import {
   decodeClusterMap,
   encodeClusterMap
 } from '../../../../src/base/protocol/cluster-map.ts'
-import { decodeClusterView, encodeClusterView } from '../../../../src/base/protocol/cluster-view.ts'
 import { decodeCommand, encodeCommand } from '../../../../src/base/protocol/command.ts'
-import { commandSince, downgradeBody } from '../../../../src/base/protocol/formats.ts'
+import { commandSince } from '../../../../src/base/protocol/formats.ts'
 import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
 import {
   type NewSettings,
@@ -78,7 +77,7 @@ function testPath(row: SettingRow): void {
 
   test('a change round-trips, and waits for the version of the setting', () => {
     expect(decodeCommand(encode(settings)).operation).toEqual(operationOf(settings))
-    expect(commandSince(operationOf(settings))).toBe(since)
+    expect(commandSince(decodeCommand(encode(settings)))).toBe(since)
   })
 
   test('a change affects only this setting, and the stored map keeps it', () => {
@@ -90,21 +89,6 @@ function testPath(row: SettingRow): void {
     expect(applyClusterChange(map, change.change)).toBe(map)
     for (const invalid of type.range ? invalidValuesOf(row) : [])
       expect(() => changed({ [field]: invalid })).toThrow(`bad_setting: ${field} is from`)
-  })
-
-  test('only receivers of its version get it, also in a forwarded reply', () => {
-    const view = viewOf(changed(settings))
-    const forwarded = encodeClusterView(view, PROTOCOL_VERSION)
-    for (let version = 1; version <= PROTOCOL_VERSION; version++) {
-      for (const body of [
-        encodeClusterView(view, version),
-        downgradeBody(version, 'map', forwarded)
-      ]) {
-        const { map } = decodeClusterView(body)
-        if (version >= since) expect(settingOf(map, field)).toEqual(value)
-        else expect([...Object.keys(map), ...Object.keys(map.settings)]).not.toContain(field)
-      }
-    }
   })
 }
 

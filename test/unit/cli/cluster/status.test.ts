@@ -37,7 +37,7 @@ function view(
     map: {
       clusterId: CLUSTER,
       epoch: 7,
-      clusterVersion: 6,
+      clusterVersion: 7,
       settings: { ...SETTINGS, logs: 2 },
       nodes,
       placements: [0, 1, 2].map((group) => ({ group, members })),
@@ -127,9 +127,9 @@ PARTITION  STATE    LEADER    REPLICAS                    LOG
 })
 
 test('status of a cluster that can be upgraded', () => {
-  const versions = new Map([A, B, C].map((id) => [id, 7]))
+  const versions = new Map([A, B, C].map((id) => [id, 8]))
   expect(statusText({ ...view([A, B, C]), versions }).split('\n')[6]).toBe(
-    'version     6; to enable 7, run keymesh cluster upgrade'
+    'version     7; to enable 8, run keymesh cluster upgrade'
   )
 })
 
@@ -150,7 +150,7 @@ test('status says that the upgrade of an old cluster waits', () => {
   const current = view([A, B, C])
   const old = { ...current, map: { ...current.map, clusterVersion: 3 } }
   expect(statusText(old).split('\n').slice(6, 8)).toEqual([
-    'version     3; updated nodes serve no data until they have upgraded the cluster to 6',
+    'version     3; updated nodes serve no data until they have upgraded the cluster to 7',
     'hint        start the nodes that are down, or update the others too'
   ])
 })
@@ -211,7 +211,7 @@ test('the JSON summary lists node ids and partition numbers', () => {
   expect(summarize(clusterStatus(view([A, B, ''], [C])))).toEqual({
     state: 'unavailable',
     clusterId: CLUSTER,
-    clusterVersion: 6,
+    clusterVersion: 7,
     epoch: 7,
     replicas: 3,
     nodes: { total: 3, up: 2, down: [C], withoutRoom: [] },

@@ -170,7 +170,7 @@ export class ModelCluster {
   putAll(call: number, keys: readonly string[], timeoutMs = 3_000): void {
     const value = utf8(`value ${call}`)
     const writes = keys.map((key) => ({ type: 'put', key: utf8(key), value }) as const)
-    const operation = { kind: 'transact', checks: [], writes, inOrder: false } as const
+    const operation = { kind: 'transact', checks: [], writes } as const
     this.call(call, operation, { timeoutMs })
   }
 

@@ -40,7 +40,7 @@ test('a transaction fetches each applied index once and goes to its anchor', () 
   expect(more).toEqual([])
   expect(request).toMatchObject({ group: 1, consistency: 'strong' })
   const { operation, knownApplied } = decodeCommand(request?.body ?? new Uint8Array(0))
-  expect(operation).toMatchObject({ inOrder: false, parts: [{ group: 1 }, { group: 2 }] })
+  expect(operation).toMatchObject({ parts: [{ group: 1 }, { group: 2 }] })
   expect(knownApplied).toBe(
     operation.type === 'transact' ? operation.parts[0]?.knownApplied : undefined
   )
@@ -154,8 +154,7 @@ test('a failed check in one group aborts the writes in all groups', () => {
   const operation = {
     kind: 'transact',
     checks: [{ type: 'revision', key: utf8(B), revision: 7 }],
-    writes: [{ type: 'put', key: utf8(A), value: utf8('value 1') }],
-    inOrder: true
+    writes: [{ type: 'put', key: utf8(A), value: utf8('value 1') }]
   } as const
   cluster.call(1, operation, { timeoutMs: 500 })
   cluster.run(100)
@@ -166,9 +165,6 @@ test('a failed check in one group aborts the writes in all groups', () => {
     groups: [{ group: 1 }]
   })
   expect(cluster.applications(1)).toBe(0)
-  expect(
-    decodeCommand(transactions(cluster)[0]?.body ?? new Uint8Array(0)).operation
-  ).toMatchObject({ inOrder: true })
 })
 
 test('a transaction cancelled while fetching an applied index is never sent', () => {

@@ -10,8 +10,7 @@ const KEY = utf8('a')
 const TRANSACT: CallOperation = {
   kind: 'transact',
   checks: [],
-  writes: [{ type: 'delete', key: KEY }],
-  inOrder: false
+  writes: [{ type: 'delete', key: KEY }]
 }
 const DELETE: CallOperation = { kind: 'mutate', operation: { type: 'delete', key: KEY } }
 

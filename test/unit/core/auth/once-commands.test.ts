@@ -3,11 +3,8 @@ import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import {
   decodeCommand,
   encodeCommand,
-  headerSince,
   type Operation
 } from '../../../../src/base/protocol/command.ts'
-import { commandSince } from '../../../../src/base/protocol/formats.ts'
-import { ONCE_SINCE } from '../../../../src/base/protocol/idempotency.ts'
 import { actionOfRequest } from '../../../../src/core/auth/rules.ts'
 import { A, put, transact, workOf } from '../../../support/state/partition-fixture.ts'
 
@@ -18,7 +15,6 @@ test('only a node may give a command an idempotency key', () => {
   const operation = { type: 'release', key: utf8('job'), isInternal: false, token: 1 } as const
   const body = encodeCommand({ ...HEADER, operation, once })
   expect(decodeCommand(body)).toEqual({ ...HEADER, operation, once })
-  expect(headerSince(decodeCommand(body))).toBe(ONCE_SINCE)
   expect(actionOfRequest({ kind: 'mutate', body }).needs).toEqual([{ permission: 'node' }])
 })
 
@@ -30,5 +26,4 @@ test('a transaction has its idempotency key only in its operation, also for a lo
   const idempotent = { idempotency: once, responseData: utf8('{}') }
   const operation = { ...plain, allowsLowDisk: true, idempotent } as Operation
   expect(decodeCommand(encodeCommand({ ...HEADER, operation })).operation).toEqual(operation)
-  expect(commandSince(operation)).toBe(ONCE_SINCE)
 })

@@ -5,7 +5,6 @@ import {
   encodeCommand,
   type Operation
 } from '../../../../src/base/protocol/command.ts'
-import { commandSince } from '../../../../src/base/protocol/formats.ts'
 import {
   decodeManifest,
   encodeManifest
@@ -138,10 +137,9 @@ test.each<Operation>([
     splits: [{ log: 1, parts: [[2], [3, 4]] }],
     merges: [{ log: 6, into: 5 }]
   })
-])('command %# of shared logs survives its encoding, and needs version 3', (operation) => {
+])('command %# of shared logs survives its encoding', (operation) => {
   const command = { session: SESSION, seq: 1, ackedUpTo: 0, knownApplied: 0, operation }
   expect(decodeCommand(encodeCommand(command))).toEqual(command)
-  expect(commandSince(operation)).toBe(3)
 })
 
 test('a shared entry names the partition of each command, and needs version 3', () => {

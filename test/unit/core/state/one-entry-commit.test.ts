@@ -18,7 +18,6 @@ const ADD = workOf([add('n')])
 /** Its anchor is group 2, as that of `prepare`. It adds to `n` there. */
 const transact = (work: Work, group = 3): Operation => ({
   type: 'transact',
-  inOrder: false,
   parts: [
     { group: 2, knownApplied: 1, ...ADD },
     { group, knownApplied: 1, ...work }

@@ -104,7 +104,7 @@ const work: fc.Arbitrary<Work> = fc
 
 const transactional: fc.Arbitrary<Operation> = fc.oneof(
   fc.record({ work, group: fc.constantFrom(1, 1, 1, 2) }).map(({ work, group }): Operation => {
-    return { type: 'transact', inOrder: false, parts: [{ group, knownApplied: 0, ...work }] }
+    return { type: 'transact', parts: [{ group, knownApplied: 0, ...work }] }
   }),
   fc.record({ type: fc.constant('create' as const), others: fc.constant([2]), work }),
   fc.record({

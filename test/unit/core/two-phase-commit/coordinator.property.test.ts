@@ -15,7 +15,7 @@ const SEQ_MAX = 6
 
 type Delivery = 'deliver' | 'lose' | 'loseReply' | 'refuse'
 type Action =
-  | { readonly do: 'begin' | 'again'; readonly which: number; readonly inOrder: boolean }
+  | { readonly do: 'begin' | 'again'; readonly which: number }
   | { readonly do: 'next'; readonly which: number; readonly delivery: Delivery }
   | { readonly do: 'late'; readonly which: number }
   | { readonly do: 'fall' | 'acknowledge' | 'settle' }
@@ -29,7 +29,7 @@ const delivery: fc.Arbitrary<Delivery> = fc.oneof(
 const act: fc.Arbitrary<Action> = fc.oneof(
   {
     weight: 3,
-    arbitrary: fc.record({ do: fc.constantFrom('begin', 'again'), which, inOrder: fc.boolean() })
+    arbitrary: fc.record({ do: fc.constantFrom('begin', 'again'), which })
   },
   {
     weight: 14,
@@ -66,7 +66,7 @@ class Run {
     const { harness } = this
     switch (next.do) {
       case 'begin':
-        this.#begin(next.inOrder)
+        this.#begin()
         break
       case 'again': {
         const one = this.started[next.which % Math.max(1, this.started.length)]
@@ -78,7 +78,7 @@ class Run {
         break
       case 'late': {
         const copy = this.copies[next.which % Math.max(1, this.copies.length)]
-        if (copy !== undefined) harness.apply(copy.group, copy.bytes)
+        if (copy !== undefined) harness.apply(copy.group, copy.command)
         break
       }
       case 'fall':
@@ -88,7 +88,7 @@ class Run {
         while (this.started[this.#acked]?.outcomes.some(isDefinite)) this.#acked++
         break
       case 'settle':
-        this.#push()
+        harness.pushParts()
         break
       default:
         harness.tick(next.ms)
@@ -99,10 +99,10 @@ class Run {
 
   finish(): void {
     const { harness } = this
-    for (let i = 0; i < 4; i++) {
+    for (let i = 0; i < 6; i++) {
       harness.deliverAll()
       harness.tick(1_000)
-      this.#push()
+      harness.pushParts()
     }
     harness.deliverAll()
     const [sum, ...others] = GROUPS.map((group) => harness.value(group) ?? '0')
@@ -117,11 +117,11 @@ class Run {
     }
   }
 
-  #begin(inOrder: boolean): void {
+  #begin(): void {
     const seq = this.started.length + 1
     if (seq > SEQ_MAX) return
     const by = 10 ** (seq - 1)
-    const command = this.#commandOf(seq, GROUPS, { by, inOrder, ackedUpTo: this.#acked })
+    const command = this.#commandOf(seq, GROUPS, { by, ackedUpTo: this.#acked })
     const one: Started = { command, outcomes: [] }
     this.started.push(one)
     this.#submit(one)
@@ -130,14 +130,8 @@ class Run {
   /** A client retries until it gets a definite outcome. */
   #submit({ command, outcomes }: Started): void {
     if (outcomes.some(isDefinite)) return
-    const { harness } = this
-    const received = harness.begin(command)
-    const copy = received.push.bind(received)
-    outcomes.push(...received)
-    received.push = (...more) => {
-      outcomes.push(...more)
-      return copy(...more)
-    }
+    this.harness.add(command, (outcome) => outcomes.push(outcome))
+    this.harness.pass(0)
   }
 
   #take(at: number): SentCommand | undefined {
@@ -146,14 +140,6 @@ class Run {
     // A leader's own proposals are applied in order.
     const same = first?.isOwn ? sent.find(({ isOwn }) => isOwn) : first
     return same === undefined ? undefined : sent.splice(sent.indexOf(same), 1)[0]
-  }
-
-  #push(): void {
-    for (const [group, state] of this.harness.groups) {
-      for (const { ref } of state.transactions.parts()) {
-        if (ref.anchor !== group) this.harness.resolver.push(ref, group)
-      }
-    }
   }
 
   #recordCopies(): void {
@@ -182,13 +168,13 @@ const isCommitted = (outcomes: CommandOutcome): boolean =>
 
 const isDefinite = (outcomes: CommandOutcome): boolean => outcomes.type === 'result'
 
-const PROTOCOLS: Readonly<Record<string, typeof transfer>> = {
-  COMMIT: idempotentTransfer,
-  DECIDE: transfer,
+const KINDS: Readonly<Record<string, typeof transfer>> = {
+  'with idempotency keys': idempotentTransfer,
+  without: transfer,
   'both in turn': (seq, ...rest) => (seq % 2 === 0 ? transfer : idempotentTransfer)(seq, ...rest)
 }
 
-test.each(Object.entries(PROTOCOLS))(
+test.each(Object.entries(KINDS))(
   'a transaction applies once or nowhere: %s',
   async (_, commandOf) => {
     let committed = 0

@@ -1,9 +1,10 @@
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import {
   type Command,
-  decodeCommand,
+  encodeCommand,
   type Operation
 } from '../../../../src/base/protocol/command.ts'
+import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
 import { DIGEST_BYTES } from '../../../../src/base/protocol/idempotency.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
 import type {
@@ -14,27 +15,32 @@ import type {
 } from '../../../../src/base/protocol/transaction.ts'
 import { lookupResult, type Transact } from '../../../../src/core/replication/replies.ts'
 import { encodeBody } from '../../../../src/core/state/log/log-entry.ts'
+import { LogState } from '../../../../src/core/state/log-state.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/saved-state/meta.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'
+import { CommitRounds } from '../../../../src/core/two-phase-commit/commit-rounds.ts'
 import { TransactionCounts } from '../../../../src/core/two-phase-commit/counts.ts'
 import { RecordFinisher } from '../../../../src/core/two-phase-commit/record-finisher.ts'
 import { Resolver } from '../../../../src/core/two-phase-commit/resolver.ts'
-import type {
-  Anchor,
-  CommandOutcome,
-  OutcomeCallback,
-  StepDeps
+import {
+  type Anchor,
+  type CommandOutcome,
+  type OutcomeCallback,
+  replyFor,
+  type StepDeps
 } from '../../../../src/core/two-phase-commit/steps.ts'
-import { Coordinator } from '../../../../src/core/two-phase-commit/version-6/coordinator.ts'
+import { Simulator } from '../../../../src/testing/simulation/simulator.ts'
 import { MapTable } from '../../../support/state/fixture.ts'
 
 export const SESSION = 'a'.repeat(32)
+/** A transaction that finds a key held is repeated for this long. */
+export const REPEAT_MS = 500
+export const PUSH_AFTER_MS = 8_000
 const LOST: CommandOutcome = { type: 'unknown' }
 
 /** A command in flight. The test decides whether it is delivered, lost or rejected. */
 export class SentCommand {
   readonly group: GroupId
-  readonly bytes: Uint8Array
   readonly command: Command
   /** Whether the anchor's leader proposed the command to its own group. */
   readonly isOwn: boolean
@@ -44,14 +50,13 @@ export class SentCommand {
   constructor(
     harness: Harness,
     to: { group: GroupId; isOwn: boolean },
-    bytes: Uint8Array,
+    command: Command,
     onOutcome: OutcomeCallback
   ) {
     this.#harness = harness
     this.group = to.group
     this.isOwn = to.isOwn
-    this.bytes = bytes
-    this.command = decodeCommand(bytes)
+    this.command = command
     this.#onOutcome = onOutcome
   }
 
@@ -60,20 +65,25 @@ export class SentCommand {
   }
 
   deliver(): void {
-    this.#onOutcome(this.#harness.apply(this.group, this.bytes))
+    this.#answer(this.#harness.apply(this.group, this.command))
   }
 
   loseReply(): void {
-    this.#harness.apply(this.group, this.bytes)
-    this.#onOutcome(LOST)
+    this.#harness.apply(this.group, this.command)
+    this.#answer(LOST)
   }
 
   lose(): void {
-    this.#onOutcome(LOST)
+    this.#answer(LOST)
   }
 
   refuse(code = 'overloaded'): void {
-    this.#onOutcome(refused(code))
+    this.#answer(refused(code))
+  }
+
+  #answer(outcome: CommandOutcome): void {
+    this.#onOutcome(outcome)
+    this.#harness.pass(0)
   }
 }
 
@@ -81,43 +91,50 @@ export const refused = (code: string): CommandOutcome => ({
   type: 'refused',
   code,
   message: '',
-  waitMs: 100
+  waitMs: 100,
+  applied: 0
 })
 
-/** A coordinator of version 6, a finisher and a resolver on real state machines, without Raft. */
+/** A coordinator, a finisher and a resolver, without Raft. Each partition has a real log. */
 export class Harness {
-  now = 0
-  /** All anchors share this term. */
-  term = 1
-  readonly groups: ReadonlyMap<GroupId, StateMachine>
-  readonly tables = new Map<GroupId, MapTable>()
+  readonly groups = new Map<GroupId, StateMachine>()
   sent: SentCommand[] = []
   /** Outcome queries, in the order in which they were sent. */
   readonly queries: { readonly ref: TransactionRef; readonly onOutcome: OutcomeCallback }[] = []
   /** Lets a test answer a command synchronously. */
   immediateOutcome: ((command: Command) => CommandOutcome | undefined) | undefined
-  coordinator: Coordinator
-  finisher!: RecordFinisher
-  counts = new TransactionCounts()
   readonly resolver: Resolver
+  readonly #sim = new Simulator('rounds')
+  readonly #process = this.#sim.spawn('node')
+  readonly #logs = new Map<GroupId, LogState>()
   readonly #sender: StepDeps
-  #isChangingLeader = false
+  #term = 1
+  #leader: Leader
 
   constructor(groups = 3) {
-    const ids = Array.from({ length: groups }, (_, i) => i + 1)
-    this.groups = new Map(ids.map((group) => [group, this.#open(group)]))
-    const send: StepDeps['send'] = (group, bytes, _, onOutcome) =>
-      this.#send({ group, isOwn: false }, bytes, onOutcome)
-    this.#sender = {
-      stepMs: () => 4_000,
-      verifyRanges: (_, done) => done('ended'),
-      send,
-      unthrottled: { send }
+    for (let group = 1; group <= groups; group++) {
+      const saved = loadSavedState(undefined, NO_ROWS)
+      const state = new StateMachine({ group, table: new MapTable() }, saved)
+      this.groups.set(group, state)
+      this.#logs.set(group, new LogState(state))
     }
-    this.coordinator = this.#newCoordinator()
+    const send: StepDeps['send'] = (group, command, _, onOutcome) =>
+      this.#send({ group, isOwn: false }, command, onOutcome)
+    const verifyRanges: StepDeps['verifyRanges'] = (_, done) => done('ended')
+    this.#sender = { stepMs: () => 4_000, verifyRanges, send, unthrottled: { send } }
+    this.#leader = this.#newLeader()
     this.resolver = new Resolver(this.#sender, {
       outcome: (ref, onOutcome) => void this.queries.push({ ref, onOutcome })
     })
+  }
+
+  get counts(): TransactionCounts {
+    return this.#leader.counts
+  }
+
+  /** The number of transactions that are coordinated or finished. */
+  get running(): number {
+    return this.#leader.rounds.size + this.#leader.finisher.size
   }
 
   group(group: GroupId): StateMachine {
@@ -129,33 +146,24 @@ export class Harness {
     return record === undefined ? undefined : utf8Text(record.value)
   }
 
-  anchor(group: GroupId): Anchor {
-    const state = this.group(group)
-    const term = (): number => this.term
-    return {
-      group,
-      get term() {
-        return term()
-      },
-      record: (id) => state.transactions.record(id),
-      records: () => state.transactions.records(),
-      propose: (bytes, onOutcome) => {
-        const known = lookupResult(state, decodeCommand(bytes))
-        if (this.#isChangingLeader) onOutcome(refused('not_leader'))
-        else if (known === undefined) this.#send({ group, isOwn: true }, bytes, onOutcome)
-        else onOutcome(outcomeOf(state, known))
-      }
-    }
+  /** Starts transactions in one turn. The returned array collects their outcomes. */
+  begin(...commands: readonly Transact[]): CommandOutcome[] {
+    const outcomes: CommandOutcome[] = []
+    for (const command of commands) this.add(command, (one) => outcomes.push(one))
+    this.pass(0)
+    return outcomes
   }
 
-  /** Starts a transaction. The returned array collects its outcomes as they are reported. */
-  begin(command: Transact): CommandOutcome[] {
-    const outcome: CommandOutcome[] = []
-    const [{ group } = { group: 0 }] = command.operation.parts
-    const known = lookupResult(this.group(group), command)
-    if (known !== undefined) return [outcomeOf(this.group(group), known)]
-    this.coordinator.begin(this.anchor(group), command, (one) => outcome.push(one))
-    return outcome
+  add(command: Transact, done: OutcomeCallback): void {
+    const { rounds, anchors } = this.#leader
+    const anchor = anchors.find(
+      ({ group }) => group === command.operation.parts[0]?.group
+    ) as Anchor
+    const known = lookupResult(anchor.state, command)
+    if (known !== undefined) return done(outcomeOf(anchor.state, known))
+    const repeatsUntil = this.#process.clock.monotonic() + REPEAT_MS
+    const arrival = { anchor, command, repeatsUntil, deadline: Infinity, hasLocks: false }
+    rounds.add({ ...arrival, singleWrite: undefined }, done)
   }
 
   /** Removes and returns the first matching command in flight. */
@@ -176,58 +184,100 @@ export class Harness {
     for (let next = this.sent.shift(); next !== undefined; next = this.sent.shift()) next.deliver()
   }
 
+  pass(ms: number): void {
+    this.#sim.runUntil(this.#sim.now + ms)
+  }
+
   tick(ms: number): void {
-    this.now += ms
-    const led = [...this.groups.keys()].map((group) => this.anchor(group))
-    this.finisher.tick(led)
+    const { rounds, finisher, anchors } = this.#leader
+    this.pass(ms)
+    rounds.tick()
+    finisher.tick(anchors)
+    this.pass(0)
+  }
+
+  /** Lets each participant end its prepared parts, as if they had waited too long. */
+  pushParts(): void {
+    for (const [group, { transactions }] of this.groups)
+      for (const { ref } of transactions.parts()) this.resolver.push(ref, group)
   }
 
   /** Moves all anchors to a new leader. The old leader's proposals get an unknown outcome. */
   changeLeader(): void {
-    const before = this.coordinator
-    this.term++
-    this.coordinator = this.#newCoordinator()
-    const lost = this.sent.filter((one) => one.isOwn)
-    this.sent = this.sent.filter((one) => !one.isOwn)
-    this.#isChangingLeader = true
-    for (const one of lost) one.lose()
-    this.#isChangingLeader = false
-    for (const group of this.groups.keys()) before.onLeadershipChanged(group)
+    const { rounds, anchors } = this.#leader
+    const { own = [], others = [] } = Object.groupBy(this.sent, ({ isOwn }) =>
+      isOwn ? 'own' : 'others'
+    )
+    this.#term++
+    this.#leader = this.#newLeader()
+    this.sent = others
+    for (const anchor of anchors) rounds.onLeadershipChanged(anchor)
+    for (const one of own) one.lose()
   }
 
-  apply(group: GroupId, bytes: Uint8Array): CommandOutcome {
-    const state = this.group(group)
-    const index = state.applied.index + 1
-    const [answer] = state.apply(index, this.term, encodeBody(1_000 + this.now, [bytes]))
+  apply(group: GroupId, command: Command): CommandOutcome {
+    const log = this.#logs.get(group) as LogState
+    const time = 1_000 + Math.floor(this.#sim.now)
+    const data = encodeBody(time, [encodeCommand(command)], PROTOCOL_VERSION)
+    const entry = { index: log.applied.index + 1, term: this.#term, kind: 'command', data } as const
+    const [answer] = log.apply(entry, () => undefined).results
     if (answer === undefined || answer.type === 'blocked' || answer.type === 'skipped') return LOST
-    return outcomeOf(state, answer)
+    return outcomeOf(log.host, answer)
   }
 
   #send(
     to: { group: GroupId; isOwn: boolean },
-    bytes: Uint8Array,
+    command: Command,
     onOutcome: OutcomeCallback
   ): void {
-    const outcome = this.immediateOutcome?.(decodeCommand(bytes))
-    if (outcome === undefined) this.sent.push(new SentCommand(this, to, bytes, onOutcome))
+    const outcome = this.immediateOutcome?.(command)
+    if (outcome === undefined) this.sent.push(new SentCommand(this, to, command, onOutcome))
     else onOutcome(outcome)
   }
 
-  #newCoordinator(): Coordinator {
-    const clock = { monotonic: () => this.now, wall: () => this.now }
-    this.counts = new TransactionCounts()
-    const deps = { ...this.#sender, clock, counts: this.counts }
-    const isCoordinated = (id: TransactionId): boolean => coordinator.isRunning(id)
-    this.finisher = new RecordFinisher({ ...deps, forgetMs: 1_000, isCoordinated })
-    const coordinator = new Coordinator({ ...deps, finisher: this.finisher })
-    return coordinator
+  #newLeader(): Leader {
+    const { clock, timers, random } = this.#process
+    const counts = new TransactionCounts()
+    const deps = { ...this.#sender, clock, timers, random, counts }
+    const isCoordinated = (id: TransactionId): boolean => rounds.isRunning(id)
+    const finisher = new RecordFinisher({ ...deps, forgetMs: 1_000, isCoordinated })
+    const rounds = new CommitRounds({
+      ...deps,
+      finisher,
+      map: () => undefined,
+      knownAppliedOf: () => 0,
+      pushAfterMs: () => PUSH_AFTER_MS
+    })
+    const anchors = [...this.#logs.values()].map((log) => this.#anchorOf(log))
+    return { rounds, finisher, counts, anchors }
   }
 
-  #open(group: GroupId): StateMachine {
-    const table = new MapTable()
-    this.tables.set(group, table)
-    return new StateMachine({ group, table }, loadSavedState(undefined, NO_ROWS))
+  /** The anchor leads until the term changes. */
+  #anchorOf(states: LogState): Anchor {
+    const { group, host: state } = states
+    const term = this.#term
+    return {
+      group,
+      state,
+      log: { group, states, commitMs: 0 },
+      submitterOf:
+        () =>
+        ({ command, responder }) => {
+          const onOutcome: OutcomeCallback = (outcome) => responder.respond(replyFor(outcome))
+          const known = lookupResult(state, command)
+          if (term !== this.#term) onOutcome(refused('not_leader'))
+          else if (known === undefined) this.#send({ group, isOwn: true }, command, onOutcome)
+          else onOutcome(outcomeOf(state, known))
+        }
+    }
   }
+}
+
+interface Leader {
+  readonly rounds: CommitRounds
+  readonly finisher: RecordFinisher
+  readonly counts: TransactionCounts
+  readonly anchors: readonly Anchor[]
 }
 
 function outcomeOf(
@@ -238,20 +288,20 @@ function outcomeOf(
   return { type: 'result', result: answer.result, applied: state.applied.index }
 }
 
-/** A transaction that increments `n` in each of `groups`. */
+/** A transaction that increments a key in each of `groups`. */
 export function transfer(
   seq: number,
   groups: readonly GroupId[],
-  options: { by?: number; inOrder?: boolean; checks?: readonly Check[]; ackedUpTo?: number } = {}
+  options: { by?: number; key?: string; checks?: readonly Check[]; ackedUpTo?: number } = {}
 ): Transact {
-  const { by = 1, inOrder = false, checks = [], ackedUpTo = seq - 1 } = options
-  const writes = [{ type: 'increment', key: utf8('n'), by } as const]
+  const { by = 1, key = 'n', checks = [], ackedUpTo = seq - 1 } = options
+  const writes = [{ type: 'increment', key: utf8(key), by } as const]
   const parts = groups.map((group): Part => ({ group, knownApplied: 0, checks, writes }))
   const numbers = { session: SESSION, seq, ackedUpTo, knownApplied: 0 }
-  return { ...numbers, operation: { type: 'transact', inOrder, parts } }
+  return { ...numbers, operation: { type: 'transact', parts } }
 }
 
-/** Like `transfer`, with an idempotency key. The anchor then uses CREATE and COMMIT, not DECIDE. */
+/** Like `transfer`, with an idempotency key. */
 export function idempotentTransfer(...args: Parameters<typeof transfer>): Transact {
   const command = transfer(...args)
   const key = utf8(`request ${command.seq}`)

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { AnchoredTransaction } from '../../../../src/base/protocol/transaction.ts'
 import type { CommandOutcome } from '../../../../src/core/two-phase-commit/steps.ts'
-import { Harness, idempotentTransfer, SESSION } from './harness.ts'
+import { Harness, SESSION, transfer } from './harness.ts'
 
 // A query returns an outcome read after the call, and only the anchor's decision resolves a part.
 
@@ -49,67 +49,49 @@ test('a call from a callback starts a new query', () => {
   expect(outcomes).toEqual([pending, committed])
 })
 
-/** Leaves parts in groups 2 and 3 without a coordinator, with or without a record. */
-function orphaned(isCreated: boolean): Harness {
+/** Leaves parts in groups 2 and 3 without a coordinator. */
+function orphaned(): { harness: Harness; ref: AnchoredTransaction } {
   const harness = new Harness()
-  harness.begin(idempotentTransfer(1, [1, 2, 3]))
-  for (const group of [2, 3]) harness.take('prepare', group).loseReply()
-  const create = harness.take('create')
-  if (isCreated) create.loseReply()
-  harness.sent = []
+  harness.begin(transfer(1, [1, 2, 3]))
+  for (const group of [2, 3]) harness.take('prepare-round', group).deliver()
   harness.changeLeader()
-  return harness
+  harness.sent = []
+  const [{ ref } = expect.unreachable()] = harness.group(2).transactions.parts()
+  return { harness, ref }
 }
 
-test.each([true, false])(
-  'an orphaned part is aborted at its anchor first (record: %s)',
-  (isCreated) => {
-    const harness = orphaned(isCreated)
-    harness.resolver.push(REF, 2)
-    harness.resolver.push(REF, 2)
-    expect(harness.inFlight).toEqual(['abort@1'])
-    expect(harness.group(2).transactions.counts.parts).toBe(1)
-    harness.deliverAll()
-    expect(harness.group(2).transactions.counts.parts).toBe(0)
-    expect(harness.value(2)).toBeUndefined()
-    // The stored abort rejects a late retry.
-    const late = harness.begin(idempotentTransfer(1, [1, 2, 3]))
-    expect(late).toMatchObject([{ result: { type: 'aborted', why: 'ended' } }])
-    expect(harness.resolver.pushed).toBe(1)
-  }
-)
+test('an orphaned part is aborted at its anchor first', () => {
+  const { harness, ref } = orphaned()
+  harness.resolver.push(ref, 2)
+  harness.resolver.push(ref, 2)
+  expect(harness.inFlight).toEqual(['abort@1'])
+  expect(harness.group(2).transactions.counts.parts).toBe(1)
+  harness.deliverAll()
+  expect(harness.group(2).transactions.counts.parts).toBe(0)
+  expect(harness.value(2)).toBeUndefined()
+  expect(harness.resolver.pushed).toBe(1)
+})
 
-test('a failed push leaves the part, and the next push tries again', () => {
-  for (const how of ['lose', 'refuse'] as const) {
-    const harness = orphaned(true)
-    harness.resolver.push(REF, 2)
-    harness.take('abort')[how]()
-    expect(harness.inFlight).toEqual([])
-    expect(harness.group(2).transactions.counts.parts).toBe(1)
-    harness.resolver.push(REF, 2)
-    harness.take('abort').deliver()
-    harness.take('resolve')[how]()
-    expect(harness.group(2).transactions.counts.parts).toBe(1)
-    harness.resolver.push(REF, 2)
-    harness.deliverAll()
-    expect(harness.group(2).transactions.counts.parts).toBe(0)
-  }
+test.each(['lose', 'refuse'] as const)('a push that fails (%s) can be tried again', (how) => {
+  const { harness, ref } = orphaned()
+  harness.resolver.push(ref, 2)
+  harness.take('abort')[how]()
+  expect(harness.inFlight).toEqual([])
+  harness.resolver.push(ref, 2)
+  harness.take('abort').deliver()
+  harness.take('resolve')[how]()
+  expect(harness.group(2).transactions.counts.parts).toBe(1)
+  harness.resolver.push(ref, 2)
+  harness.deliverAll()
+  expect(harness.group(2).transactions.counts.parts).toBe(0)
 })
 
 test('pushing a committed transaction commits the part', () => {
   const harness = new Harness()
-  harness.begin(idempotentTransfer(1, [1, 2]))
-  for (const type of ['create', 'prepare', 'commit'] as const) harness.take(type).deliver()
+  harness.begin(transfer(1, [1, 2]))
+  for (const type of ['prepare-round', 'decide-round'] as const) harness.take(type).deliver()
   harness.sent = []
-  harness.resolver.push(REF, 2)
+  harness.pushParts()
   harness.deliverAll()
   expect(harness.value(2)).toBe('1')
-})
-
-test("an anchor's own part is resolved by its record alone", () => {
-  const harness = orphaned(true)
-  harness.resolver.push(REF, 1)
-  expect(harness.inFlight).toEqual(['abort@1'])
-  harness.deliverAll()
-  expect(harness.group(1).transactions.counts).toEqual({ parts: 0, records: 1 })
 })

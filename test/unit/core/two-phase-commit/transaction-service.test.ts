@@ -71,8 +71,8 @@ test('a late copy of a forgotten transaction is not reported as pending', () => 
   const anchor = {
     group: 1,
     state: harness.group(1),
-    log: { group: 1 },
-    raft: {},
+    log: { group: 1, states: { writes: (group: number) => group === 1 } },
+    pessimisticLocks: { hasDelayed: () => false },
     writes
   } as unknown as Replica
   const command = transfer(1, [1, 2])
@@ -87,6 +87,6 @@ test('a late copy of a forgotten transaction is not reported as pending', () => 
   harness.deliverAll()
   harness.tick(1_000)
   harness.deliverAll()
-  harness.apply(1, encodeCommand(transfer(2, [1])))
+  harness.apply(1, transfer(2, [1]))
   expect(node.outcome(anchor, command)).toEqual({ type: 'gone' })
 })

@@ -3,8 +3,8 @@ import { equalBytes, NO_BYTES } from '../../../../base/protocol/bytes.ts'
 
 /*
  * classic-level 3.0.0 never frees its copy of an empty value (`DisposeSliceBuffer`), which leaks 32
- * bytes for each. Every put with a TTL or a value in a file writes such a row. So from
- * EMPTY_MARKER_SINCE on, a marker is stored instead.
+ * bytes for each. Every put with a TTL or a value in a file writes such a row. So a marker
+ * is stored instead.
  *
  * No row equals it: it is too short for a hash, and has neither a version nor a complete varint.
  */

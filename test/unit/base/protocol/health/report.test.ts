@@ -23,19 +23,19 @@ const REPORT = {
 }
 
 test('a report survives its encoding, also with a section of a later version', () => {
-  const bytes = encodeHealthReport(REPORT, 4)
+  const bytes = encodeHealthReport(REPORT)
   expect(decodeHealthReport(bytes)).toEqual(REPORT)
   expect(decodeHealthReport(Uint8Array.of(...bytes, 99, 1, 9))).toEqual(REPORT)
 })
 
 test('a truncated report or an unknown node is malformed', () => {
-  const bytes = encodeHealthReport(REPORT, 4)
+  const bytes = encodeHealthReport(REPORT)
   for (let length = 0; length < bytes.length; length++)
     expect(() => decodeHealthReport(bytes.subarray(0, length))).toThrow(Malformed)
   expect(() => decodeHealthReport(Uint8Array.of(0, 0, 1, 0, 0, 0))).toThrow('invalid node index')
 })
 
-test('times, delays, snapshots and full tables are sent only to readers of version 4', () => {
+test('times, delays, snapshots and full tables are reported', () => {
   const delays = [
     { work: 'merge', count: 300, cause: 'slow-disk', node: 'a' },
     { work: 'move', count: 1, cause: 'queued' }
@@ -60,12 +60,11 @@ test('times, delays, snapshots and full tables are sent only to readers of versi
     fullTables,
     snapshots: [{ id: 200, log: 7, node: 'e' }]
   }
-  expect(decodeHealthReport(encodeHealthReport(report, 4))).toEqual(report)
-  expect(encodeHealthReport(report, 3)).toEqual(encodeHealthReport(REPORT, 3))
+  expect(decodeHealthReport(encodeHealthReport(report))).toMatchObject(report)
 })
 
 test.each([undefined, 'frozen', 0, 2 ** 40] as const)(
-  'disk space is reported only to readers of version 5, with the history limit %s',
+  'disk space is reported, with the history limit %s',
   (historyLimit) => {
     const sizes = { dataBytes: 2 ** 40, historyDiskBytes: 300, historyBytes: 900, copiedBytes: 5 }
     const space = {
@@ -75,26 +74,23 @@ test.each([undefined, 'frozen', 0, 2 ** 40] as const)(
       historyLimit
     }
     const report = { ...REPORT, space }
-    expect(decodeHealthReport(encodeHealthReport(report, 5))).toEqual(report)
-    expect(encodeHealthReport(report, 4)).toEqual(encodeHealthReport(REPORT, 4))
+    expect(decodeHealthReport(encodeHealthReport(report))).toEqual(report)
   }
 )
 
-test('the progress of snapshots is reported only to readers of version 5', () => {
+test('the progress of snapshots is reported', () => {
   const transfer = { id: 200, log: 7, node: 'e' }
   const progress = { index: 2 ** 40, acknowledgedBytes: 2 ** 33, partitions: 3, bytes: 9 }
   const pace = { isAtLowestRate: false, isSlowedByTransfers: true }
   const old = { ...REPORT, fullTables: [], snapshots: [transfer] }
   const report = { ...old, ...pace, snapshots: [{ ...transfer, progress }] }
-  expect(decodeHealthReport(encodeHealthReport(report, 5))).toEqual(report)
-  expect(encodeHealthReport(report, 4)).toEqual(encodeHealthReport(old, 4))
+  expect(decodeHealthReport(encodeHealthReport(report))).toEqual(report)
 })
 
 test.each([
   { phase: 'sealed', incomplete: true },
   { phase: 'promoting', incomplete: false, source: 'a'.repeat(32), time: 2 ** 41, lagMs: 0 }
-] as const)('a standby in the phase $phase is reported only to readers of version 5', (standby) => {
+] as const)('a standby in the phase $phase is reported', (standby) => {
   const report = { ...REPORT, standby }
-  expect(decodeHealthReport(encodeHealthReport(report, 5))).toEqual(report)
-  expect(encodeHealthReport(report, 4)).toEqual(encodeHealthReport(REPORT, 4))
+  expect(decodeHealthReport(encodeHealthReport(report))).toEqual(report)
 })

@@ -114,15 +114,11 @@ test('every attempt is anchored at the busy key', () => {
   const store = new ModelStore('anchor')
   store.faultRates = { abort: 100, unknown: 0, fail: 0 }
   run(store, { steps: [put('a', '1'), add('total', 1)] })
-  const anchors = store.transactions.slice(0, 3).map(({ inOrder, busyKey }) => [inOrder, busyKey])
-  expect(anchors).toEqual([
-    [false, utf8('total')],
-    [false, utf8('total')],
-    [true, utf8('total')]
-  ])
+  const anchors = store.transactions.slice(0, 3).map(({ busyKey }) => busyKey)
+  expect(anchors).toEqual(Array(3).fill(utf8('total')))
 })
 
-test('aborts are retried with back-off, from the third attempt in order', () => {
+test('aborts are retried with back-off', () => {
   const store = new ModelStore('aborted')
   store.faultRates = { abort: 100, unknown: 0, fail: 0 }
   const at: number[] = []
@@ -133,12 +129,6 @@ test('aborts are retried with back-off, from the third attempt in order', () => 
     failure: { code: 'contention', outcome: 'not_applied' },
     id: undefined
   })
-  expect(store.transactions.map(({ inOrder }) => inOrder).slice(0, 4)).toEqual([
-    false,
-    false,
-    true,
-    true
-  ])
   expect(store.transactions.length).toBeGreaterThan(6)
   expect(store.transactions.length).toBeLessThan(40)
   const gaps = at.slice(1).map((time, i) => time - (at[i] as number))

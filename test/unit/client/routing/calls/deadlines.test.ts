@@ -110,7 +110,7 @@ test('few large batches are in flight at a time, and small calls overtake the ot
   setRoundTrip(cluster, 100)
   const [key, value] = [utf8('key'), utf8('value')]
   const writes = Array.from({ length: 1_024 }, () => ({ type: 'put', key, value }) as const)
-  const batch = { kind: 'transact', checks: [], writes, inOrder: false } as const
+  const batch = { kind: 'transact', checks: [], writes } as const
   for (let call = 10; call < 30; call++)
     cluster.call(call, batch, { timeoutMs: 3_000, queues: true, lane: 'transactions' })
   cluster.put(2, 'key')

@@ -77,7 +77,7 @@ test('unknown frame kinds are ignored', () => {
 })
 
 test.each([
-  { version: 9, advice: 'Update this client' },
+  { version: 10, advice: 'Update this client' },
   { version: 2, advice: "Use a client of the node's release" }
 ])('a node of version $version gets no requests', ({ version, advice }) => {
   const node = new OneNode()
@@ -97,7 +97,7 @@ test('a request too new for a node fails without closing the link', () => {
   node.driver.start(() => {})
   node.run(50)
   const outcomes: CallOutcome[] = []
-  const change = { type: 'correct-clock', epoch: 1, at: 1, offsetMs: 1 } as const
+  const change = { type: 'set', settings: { balance: 'size' } } as const
   const tooNew = { kind: 'mutate', operation: { type: 'change-cluster', change } } as const
   for (const call of [tooNew, mutate]) {
     node.driver.call(call, { timeoutMs: 1_000 }, (outcome) => outcomes.push(outcome))

@@ -97,18 +97,18 @@ test('an identity of format 1 is accepted and upgraded', () => {
   disk.replace('identity.json', utf8(JSON.stringify({ format: 1, ...IDENTITY })))
   expect(openIdentity(disk, 'node1', random)).toEqual({ ...IDENTITY, bootCount: 8 })
   const text = utf8Text(disk.read('identity.json', 0, 10_000)) ?? ''
-  expect(JSON.parse(text)).toMatchObject({ format: 2, bootCount: 8 })
+  expect(JSON.parse(text)).toMatchObject({ format: 6, bootCount: 8 })
 })
 
 test('the format follows the cluster version, and never decreases', () => {
   const disk = emptyDisk()
   saveIdentity(disk, IDENTITY)
-  const formats = [1, 2, 3, 4, 3].map((clusterVersion) => {
+  const formats = [1, 6, 7, 8, 7].map((clusterVersion) => {
     saveMap(disk, { ...MAP, clusterVersion })
     openIdentity(disk, 'node1', random)
     return JSON.parse(utf8Text(disk.read('identity.json', 0, 10_000)) ?? '').format
   })
-  expect(formats).toEqual([2, 2, 3, 4, 4])
+  expect(formats).toEqual([6, 6, 7, 8, 8])
 })
 
 test('every corruption of a map file is rejected', () => {

@@ -1,7 +1,5 @@
 import { expect, test } from 'vitest'
-import { mapFor } from '../../../../../src/base/protocol/map-downgrade.ts'
 import { countCopies, keyOf } from '../../../../../src/core/placement/consistent-hashing/layout.ts'
-import { hasLogChanges } from '../../../../../src/core/placement/log-changes/log-planner.ts'
 import { logsOf } from '../../../../../src/core/placement/logs.ts'
 import { spareNodes } from '../../../../../src/core/placement/target.ts'
 import { EventLog } from '../../../../../src/core/server/recording/events.ts'
@@ -180,20 +178,6 @@ test.each(['isWorking', 'hasDiskSpace'])('a repair avoids a destination that fai
     cluster.settle({ [check]: (node: string) => node !== failing && node !== lost })
     expect([cluster.loadOf(lost), cluster.loadOf(failing)]).toEqual([0, 0])
   }
-})
-
-test('a program of version 3 expects no merges on machines with several processes', () => {
-  const { map } = new DrivenMap(nodesOf(6).map((node, i) => ({ ...node, machine: `m${i % 3}` })))
-  expect([map, mapFor(3, map)].map(hasLogChanges)).toEqual([false, false])
-})
-
-test.each([
-  [3_999, false],
-  [4_000, true]
-])('a program of version 3 agrees whether a log of size %i is split', (size, isSplit) => {
-  const { map } = new DrivenMap(nodesOf(3), { splitBytes: 16 * 1024 ** 3 })
-  const sized = { ...map, placements: map.placements.map((one) => ({ ...one, size })) }
-  expect([sized, mapFor(3, sized)].map(hasLogChanges)).toEqual([isSplit, isSplit])
 })
 
 test('the events name a new placement, and the defaults that settings had before', () => {

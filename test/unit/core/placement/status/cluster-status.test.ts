@@ -56,7 +56,7 @@ test('without reachability data, the states come from the map', () => {
 function accessWarnings(...nodes: (Partial<AccessReport> | undefined)[]) {
   const reports = NODES.map((node, i) => {
     const access = nodes[i] && { hasIssuerWithoutAuth: false, ...nodes[i] }
-    return [node, decodeHealthReport(encodeHealthReport({ ...NO_PROBLEMS, access }, 6))] as const
+    return [node, decodeHealthReport(encodeHealthReport({ ...NO_PROBLEMS, access }))] as const
   })
   return clusterStatus({ ...view(), reports: new Map(reports) }).warnings
 }
@@ -80,7 +80,7 @@ test('an issuer without authentication causes one warning', () => {
 })
 
 test.each(['files', 'expiry'] as const)('a warning names the TLS problem %s', (tlsProblem) => {
-  const report = encodeHealthReport({ ...NO_PROBLEMS, tlsProblem }, 7)
+  const report = encodeHealthReport({ ...NO_PROBLEMS, tlsProblem })
   const reports = new Map([['b', decodeHealthReport(report)]])
   const { warnings } = clusterStatus({ ...view(), reports })
   expect(warnings).toMatchObject([{ type: `tls-${tlsProblem}`, node: 'b' }])

@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { requestSince } from '../../../../../src/base/protocol/formats.ts'
 import { groupOfPartition } from '../../../../../src/base/protocol/ids.ts'
 import {
   decodeMergedScan,
@@ -28,12 +27,11 @@ test('the reply ends before a round in which a group is no longer served', () =>
   expect(replies).toEqual([{ served: [group, group], entries, next: utf8('a0') }])
 })
 
-test('only a request with folders needs version 4, and its delimiter must not be empty', () => {
+test('a request may have folders, whose delimiter must not be empty', () => {
   const plain = { groups: [{ group: groupOfPartition(0), applied: 0 }], scan, share: 1 }
   const requests = [plain, { ...plain, folders }]
   const bodies = requests.map(encodeMergedScan)
   expect(bodies.map(decodeMergedScan)).toEqual(requests)
-  expect(bodies.map((body) => requestSince({ kind: 'merged-scan', body }))).toEqual([3, 4])
   const empty = encodeMergedScan({ ...plain, folders: { ...folders, delimiter: utf8('') } })
   expect(() => decodeMergedScan(empty)).toThrow(Malformed)
 })

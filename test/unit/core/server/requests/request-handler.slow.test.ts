@@ -115,7 +115,7 @@ test('an old epoch is rejected only by a node without a replica of the group', (
 
 test('admits puts and transactions from a client', () => {
   const part = { ...work, group: GROUP, knownApplied: 0 }
-  const transact = { type: 'transact', inOrder: false, parts: [part] } as const
+  const transact = { type: 'transact', parts: [part] } as const
   for (const operation of [PUT, transact] as const) {
     expect(answerTo(operation, 'a client')).toMatchObject({ outcome: 'ok' })
   }

@@ -125,7 +125,7 @@ test('a transaction within a log counts its session in all its partitions', () =
     const writes = [{ type: 'delete', key: utf8(keyIn(group - 1, 'k')) }] as const
     return { group, knownApplied: 0, checks: [], writes }
   })
-  const transact: Operation = { type: 'transact', inOrder: false, parts }
+  const transact: Operation = { type: 'transact', parts }
   expect(tables.send('ada', tables.command(transact))).toEqual(['ok'])
   expect(
     tables.server.nodeReplicas.get(GROUP + 1)?.state.sessions.byPrincipal.sessions.of('ada')

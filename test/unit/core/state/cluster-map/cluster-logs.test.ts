@@ -5,10 +5,6 @@ import {
   encodeClusterMap
 } from '../../../../../src/base/protocol/cluster-map.ts'
 import type { Merge, Split } from '../../../../../src/base/protocol/cluster-operation.ts'
-import {
-  decodeClusterView,
-  encodeClusterView
-} from '../../../../../src/base/protocol/cluster-view.ts'
 import { changingLogs, groupsByLog } from '../../../../../src/base/protocol/log-placement.ts'
 import { mayConfirmRemoval } from '../../../../../src/core/placement/moves/membership-change.ts'
 import {
@@ -16,7 +12,7 @@ import {
   endLogChanges,
   setLogSize
 } from '../../../../../src/core/state/cluster-map/cluster-logs.ts'
-import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../../../support/state/cluster-maps.ts'
+import { clusterMap, nodeRecord } from '../../../../support/state/cluster-maps.ts'
 
 /** Partitions 1 to 3 are on the same nodes. Changes to this map have the epoch 2. */
 const SEPARATE = clusterMap(
@@ -120,19 +116,3 @@ test('only a map that needs format 4 has it', () => {
   expect(maps.map((map) => encodeClusterMap(map)[0])).toEqual([2, 4, 4, 4, 4])
   for (const map of maps) expect(decodeClusterMap(encodeClusterMap(map))).toEqual(map)
 })
-
-test.each([1, 2])(
-  'a client of version %i gets the members, and none of the new fields',
-  (reader) => {
-    const split = begin(SHARED, [{ log: 1, parts: [[3]] }])
-    const map = { ...split, settings: { ...split.settings, logs: 3 } }
-    const view = { map, leaders: [...'aaaaa'], ...NOTHING_KNOWN }
-    const bytes = encodeClusterView(view, reader)
-    expect(bytes[1]).toBe(2)
-    expect(decodeClusterView(bytes).map).toEqual({
-      ...split,
-      placements: split.placements.map(({ group, members }) => ({ group, members }))
-    })
-    expect(decodeClusterView(encodeClusterView(view, 3)).map).toEqual(map)
-  }
-)

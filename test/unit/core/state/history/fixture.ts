@@ -1,5 +1,5 @@
 import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import { HISTORY_SINCE } from '../../../../../src/base/protocol/formats.ts'
+import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
 import type { Change, HistoryBlock } from '../../../../../src/base/protocol/history-block.ts'
 import { BLOCK_BYTES } from '../../../../../src/core/state/history/blocks.ts'
 import type { PartitionHistory } from '../../../../../src/core/state/history/partition-history.ts'
@@ -18,7 +18,7 @@ export class HistoryFixture {
   seq = 0
 
   constructor() {
-    this.partition.clusterVersion = HISTORY_SINCE
+    this.partition.clusterVersion = PROTOCOL_VERSION
     this.run(configure(1, 1))
   }
 

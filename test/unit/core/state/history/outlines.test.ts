@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { requestSince } from '../../../../../src/base/protocol/formats.ts'
 import { type Change, startOfBlock } from '../../../../../src/base/protocol/history-block.ts'
 import { headerLength } from '../../../../../src/base/protocol/key-record.ts'
 import { decodeWatchQuery, encodeWatchQuery } from '../../../../../src/base/protocol/watch.ts'
@@ -45,12 +44,11 @@ test('a small block gets no outline, and a short head has no start', () => {
   expect(startOfBlock(history.rowOf(0).subarray(0, 12))).toBeUndefined()
 })
 
-test('a query for keys needs version 6, and cannot ask for previous values', () => {
+test('a query for keys cannot ask for previous values', () => {
   const history = { since: 1, previous: false, closeUpTo: 0, details: true, keysOnly: true }
   const query = { span: { start: NONE, end: undefined }, bytesMax: 1, holdMs: 0, positions: [] }
   const body = encodeWatchQuery({ ...query, history })
   expect(decodeWatchQuery(body).history).toEqual(history)
-  expect(requestSince({ kind: 'watch', body })).toBe(6)
   const invalid = encodeWatchQuery({ ...query, history: { ...history, previous: true } })
   expect(() => decodeWatchQuery(invalid)).toThrow('asks for values')
 })

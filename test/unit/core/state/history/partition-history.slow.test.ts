@@ -3,7 +3,7 @@ import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import { HISTORY_SINCE } from '../../../../../src/base/protocol/formats.ts'
+import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
 import type { Change } from '../../../../../src/base/protocol/history-block.ts'
 import { hex } from '../../../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
@@ -295,7 +295,7 @@ test('other limits keep the history, and its rows are deleted in bounded steps',
 test('recording begins only after the last transaction without a stamp', () => {
   const partition = new PartitionFixture()
   partition.run(1, prepare(workOf([put('a', '1')])))
-  partition.clusterVersion = HISTORY_SINCE
+  partition.clusterVersion = PROTOCOL_VERSION
   partition.run(0, configure(1, 1))
   expect(partition.machine.history.oldestStamp).toBe(Infinity)
   partition.run(1, resolve(true))

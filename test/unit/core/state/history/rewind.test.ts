@@ -1,17 +1,8 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import type { BackupKind, BackupStep } from '../../../../../src/base/protocol/backup/operation.ts'
-import {
-  BACKUP_QUERY,
-  BACKUP_REPLY,
-  type Cut
-} from '../../../../../src/base/protocol/backup/query.ts'
+import { BACKUP_REPLY, type Cut } from '../../../../../src/base/protocol/backup/query.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import {
-  commandSince,
-  HISTORY_SINCE,
-  requestSince
-} from '../../../../../src/base/protocol/formats.ts'
 import { CHUNK, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../../../../src/base/protocol/redis/databases.ts'
 import { pageDifference } from '../../../../../src/base/protocol/redis/pages.ts'
@@ -212,14 +203,4 @@ test.each([
   }
   expect(log.run(step('begin', limit, kind))).toMatchObject({ type: 'refused' })
   expect(log.run(step('begin', limit, {}))).toEqual(DONE)
-})
-
-test('only plain backups work before the upgrade', () => {
-  const steps = [{}, { isSnapshot: true }, { stamp: 0 }].map((kind) => step('begin', 1, kind))
-  expect(steps.map(commandSince)).toEqual([2, HISTORY_SINCE, HISTORY_SINCE])
-  const fields = { id: C, prefix: utf8(''), stamp: 1, keys: [] }
-  const versions = (['cut', 'sources', 'close', 'keys'] as const).map((type) =>
-    requestSince({ kind: 'backup', body: BACKUP_QUERY.encode({ type, ...fields }) })
-  )
-  expect(versions).toEqual([2, 2, HISTORY_SINCE, HISTORY_SINCE])
 })

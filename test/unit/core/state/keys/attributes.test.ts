@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { type Attributes, COUNTER } from '../../../../../src/base/protocol/attributes.ts'
-import { Malformed, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../../../src/base/protocol/command.ts'
-import { checkEntry, encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
+import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import { StateMachine } from '../../../../../src/core/state/state-machine.ts'
 import { Runner } from '../../../../support/state/fixture.ts'
 
@@ -72,7 +72,7 @@ test('a transaction writes attributes, also across a restart', () => {
   const fixture = upgraded()
   const writes = [{ type: 'increment', key: utf8('n'), by: 2 } as const, gzipped('page')]
   const work = { checks: [], writes }
-  fixture.run({ type: 'transact', inOrder: false, parts: [{ ...work, group: 1, knownApplied: 0 }] })
+  fixture.run({ type: 'transact', parts: [{ ...work, group: 1, knownApplied: 0 }] })
   expect([attributesOf(fixture, 'n'), attributesOf(fixture, 'page')]).toEqual([
     COUNTER,
     { contentEncoding: 'gzip' }
@@ -92,14 +92,4 @@ test('a transaction writes attributes, also across a restart', () => {
     { value: utf8('4'), attributes: COUNTER, expiresAt: 1_001_000 },
     { value: utf8('7'), attributes: { contentEncoding: 'gzip' } }
   ])
-})
-
-test('version 1 rejects entries that use attributes', () => {
-  const numbers = { session: 'ab'.repeat(16), seq: 1, ackedUpTo: 0, knownApplied: 1 }
-  const plain = encodeCommand({ ...numbers, operation: { type: 'delete', key: utf8('a') } })
-  const encoded = encodeCommand({ ...numbers, operation: gzipped('a') })
-  expect(() => checkEntry(encodeBody(5, [plain], 1), 1)).not.toThrow()
-  expect(() => checkEntry(encodeBody(5, [plain], 2), 1)).toThrow(Malformed)
-  expect(() => checkEntry(encodeBody(5, [encoded], 1), 1)).toThrow(Malformed)
-  expect(() => checkEntry(encodeBody(5, [encoded], 2), 2)).not.toThrow()
 })

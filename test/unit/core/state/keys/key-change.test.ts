@@ -82,7 +82,6 @@ test('the changes of a transaction share one position', () => {
   const writes = [put('a', '1'), put('old', '2'), gone]
   fixture.run({
     type: 'transact',
-    inOrder: false,
     parts: [{ group: 1, knownApplied: 0, checks: [], writes }]
   })
   expect(events.slice(2)).toEqual(['3 a 1 4', '3 old expired 3', '3 old 2 4', '3 gone gone 4'])

@@ -1,10 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import { commandSince, downgradeBody } from '../../../../../src/base/protocol/formats.ts'
 import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
 import { LEASED_KEYS_MAX } from '../../../../../src/base/protocol/limits.ts'
-import { LOCK_VIEW } from '../../../../../src/base/protocol/lock.ts'
 import type { Work } from '../../../../../src/base/protocol/transaction.ts'
 import { changedKey } from '../../../../../src/core/state/keys/keys.ts'
 import {
@@ -184,14 +182,4 @@ test('a shared request with another limit is refused, also while only a waiter h
   for (const other of [acquire(3), acquire(undefined, true)])
     expect(f.do(other)).toEqual({ type: 'refused', reason: expect.stringContaining('limit 2') })
   expect(f.do(acquire())).toMatchObject({ type: 'waiting' })
-})
-
-test('older nodes and clients receive no lease and no limit', () => {
-  const operations = [acquire(), acquire(2), transact(leased('{t}', 1)), prepare(leased('{t}', 1))]
-  expect(operations.map(commandSince)).toEqual([1, 3, 3, 3])
-  const held = { owner: '', heldMs: 1, token: 1, shared: true, expiresInMs: 1 }
-  const view = { token: 1, waiters: 0, holders: 1, held }
-  const body = LOCK_VIEW.encode({ ...view, held: { ...held, limit: 2 } })
-  expect(downgradeBody(2, 'lock', body)).toEqual(LOCK_VIEW.encode(view))
-  expect(LOCK_VIEW.decode(downgradeBody(3, 'lock', body)).held?.limit).toBe(2)
 })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import { commandSince, HISTORY_SINCE } from '../../../../../src/base/protocol/formats.ts'
+import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
 import { CHUNK, splitIntoChunks } from '../../../../../src/base/protocol/redis/chunks.ts'
 import { sectionOf } from '../../../../../src/base/protocol/redis/databases.ts'
 import type { Stamp } from '../../../../../src/base/protocol/stamp.ts'
@@ -42,7 +42,7 @@ class Fixture {
   readonly partition = new PartitionFixture()
   readonly changes: string[] = []
 
-  constructor(clusterVersion = HISTORY_SINCE) {
+  constructor(clusterVersion = PROTOCOL_VERSION) {
     this.partition.clusterVersion = clusterVersion
   }
 
@@ -69,7 +69,7 @@ class Fixture {
 
 function logAt(stamp: Stamp, ...groups: readonly number[]): LogFixture {
   const fixture = new LogFixture(...groups)
-  fixture.head = { time: 1, stamp, clusterVersion: HISTORY_SINCE }
+  fixture.head = { time: 1, stamp, clusterVersion: PROTOCOL_VERSION }
   return fixture
 }
 
@@ -117,12 +117,11 @@ test.each(['COMMIT', 'DECIDE'])('a late ABORT gets the stamp of the %s', (step) 
 test('nothing is closed while a part from before the upgrade is prepared', () => {
   const fixture = new Fixture(3)
   fixture.at(1, prepare(workOf([put('a', '')])))
-  fixture.partition.clusterVersion = HISTORY_SINCE
+  fixture.partition.clusterVersion = PROTOCOL_VERSION
   fixture.at(2, put('b', ''))
   expect(fixture.closed).toBe(0)
   fixture.at(3, resolve(true), 1)
   expect([fixture.closed, fixture.changes.at(-1)]).toEqual([3_000, 'put a 3000'])
-  expect([resolve(true), committedAt(1)].map(commandSince)).toEqual([1, HISTORY_SINCE])
 })
 
 test('a chunked write has one stamp, which is closed after its last chunk', () => {
@@ -185,7 +184,7 @@ test('an entry closes all partitions of its log, and a commit in one entry has o
   const changes: string[] = []
   for (const state of fixture.log.partitions) listen(state, changes)
   const parts = [1, 2].map((group) => ({ group, knownApplied: 1, ...workOf([put('k', '')]) }))
-  fixture.run(1, 2, { type: 'transact', inOrder: false, parts })
+  fixture.run(1, 2, { type: 'transact', parts })
   expect(changes).toEqual(['put k 71', 'put k 71'])
 })
 

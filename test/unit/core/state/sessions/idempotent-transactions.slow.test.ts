@@ -36,7 +36,6 @@ const create = (partition: PartitionFixture, work: Work, more = {}): Operation =
 const transact = (partition: PartitionFixture, work: Work, more = {}): Operation => {
   return {
     type: 'transact',
-    inOrder: false,
     parts: [{ group: 1, knownApplied: 0, ...work }],
     ...idempotent(partition, more)
   }

@@ -271,7 +271,7 @@ test('the number of keys in the results of a session is limited', () => {
   })
   const transact = (seq: number, acked = 0): ApplyResult['type'] => {
     const part = { group: 1, knownApplied: 0, checks: [], writes }
-    const operation = { type: 'transact', inOrder: false, parts: [part] } as const
+    const operation = { type: 'transact', parts: [part] } as const
     const command = encodeCommand({ session: A, seq, ackedUpTo: acked, knownApplied: 0, operation })
     const index = group.machine.applied.index + 1
     return group.machine.apply(index, 1, encodeBody(1_000, [command]))[0]?.type ?? 'rejected'

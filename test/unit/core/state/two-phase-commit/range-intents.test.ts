@@ -1,7 +1,6 @@
 import { Readable } from 'node:stream'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { commandSince } from '../../../../../src/base/protocol/formats.ts'
 import { rangeDigest } from '../../../../../src/base/protocol/range-check.ts'
 import type { Work } from '../../../../../src/base/protocol/transaction.ts'
 import { PendingWrites } from '../../../../../src/client/transactions/pending-writes.ts'
@@ -49,10 +48,9 @@ test('a range is shared with other readers, but not with an intent', () => {
   expect(fixture.result(4, prepare(scanOf('b', 'c')))).toMatchObject({ type: 'prepared' })
 })
 
-test('a range check needs two phases and cluster version 2', () => {
+test('a range check needs two phases', () => {
   const operation = transact(scanOf('a'))
   expect(new PartitionFixture().result(1, operation)).toMatchObject({ type: 'refused' })
-  expect(commandSince(operation)).toBe(2)
 })
 
 test('the checks of a scan keep its keys from expiring until the decision', async () => {

@@ -2,6 +2,12 @@ import type { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import type { StateEntry } from '../../../../../src/core/storage/cache/group-view.ts'
 import {
+  INDEX_PROGRESS_KEY,
+  KEY_INDEX_PREFIX,
+  prefixRange
+} from '../../../../../src/core/storage/layout/store-keys.ts'
+import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
+import {
   WriteBackCache,
   type WriteBackCacheOptions
 } from '../../../../../src/core/storage/write-back-cache.ts'
@@ -28,15 +34,28 @@ export class CacheHarness {
     this.#process = this.sim.spawn('process 0')
     this.store.attach(this.#process)
     this.cache = this.#open()
+    // A new store first gets its version.
+    this.run(100)
   }
 
-  crash(): void {
+  crash(options?: Partial<WriteBackCacheOptions>): void {
     this.#process.end()
     this.store.crash(this.sim.random.fork(`crash ${this.#restarts}`))
     this.disk.crash(this.sim.random.fork(`disk crash ${this.#restarts}`))
     this.#process = this.sim.spawn(`process ${++this.#restarts}`)
     this.store.attach(this.#process)
-    this.cache = this.#open()
+    this.cache = this.#open(options)
+  }
+
+  /** Stores what `write` sets as version 4 did: without the key index, and in LevelDB alone. */
+  writeAsVersion4(write: () => void): void {
+    const limits = this.#options.valueLimits ?? VALUE_LIMITS
+    this.crash({ valueLimits: { ...limits, mediumValueBytes: limits.largeValueBytes } })
+    write()
+    this.flush()
+    const keys = this.store.all(prefixRange(KEY_INDEX_PREFIX)).map(([key]) => key)
+    this.store.alter([...keys, INDEX_PROGRESS_KEY].map((key) => ({ key, value: undefined })))
+    this.crash()
   }
 
   run(ms: number): void {
@@ -86,11 +105,12 @@ export class CacheHarness {
     )
   }
 
-  #open(): WriteBackCache {
+  #open(options?: Partial<WriteBackCacheOptions>): WriteBackCache {
     this.disk.attach(this.#process)
     return new WriteBackCache(this.store, {
       valueDisk: this.disk,
       ...this.#options,
+      ...options,
       onFault: (fault) => this.faults.push(fault)
     })
   }

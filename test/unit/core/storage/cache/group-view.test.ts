@@ -15,8 +15,8 @@ const RECORD_BYTES = 1_000
 const MIB = 1024 * 1024
 
 /** Neighbouring keys are written by different flushes. Every seventh value stays in its row. */
-function scattered(version: number, valueFileBytes = MIB) {
-  const harness = new SeparatedHarness('views', { version, limits: { ...LIMITS, valueFileBytes } })
+function scattered(valueFileBytes = MIB) {
+  const harness = new SeparatedHarness('views', { limits: { ...LIMITS, valueFileBytes } })
   const written = numbers(FLUSHES).flatMap((flush) => {
     const batch = GROUPS.flatMap((group) =>
       numbers(KEYS_PER_FLUSH).map((i) => {
@@ -77,21 +77,16 @@ function countReads({ disk }: SeparatedHarness): () => number {
 }
 
 test('scattered keys are read in about one call per flush and group', () => {
-  const { harness, view, expected } = scattered(6)
+  const { harness, view, expected } = scattered()
   const reads = countReads(harness)
   expect(readAll(harness, view, 34).map(byKey)).toEqual(expected)
   expect(reads()).toBeLessThanOrEqual(1.5 * FLUSHES * GROUPS.length)
 })
 
-test('before the upgrade, the rows are in the key order that older nodes demand', () => {
-  const { harness, view, expected } = scattered(5)
-  expect(readAll(harness, view, 34)).toEqual(expected)
-})
-
 test.each([1, 2, 17, 200, 500].flatMap((limit) => [4_000, 40_000].map((bytes) => [limit, bytes])))(
   'pages of %i rows have each row once, with files of %i bytes that are overwritten meanwhile',
   (limit, valueFileBytes) => {
-    const { harness, view, written, expected } = scattered(6, valueFileBytes)
+    const { harness, view, written, expected } = scattered(valueFileBytes)
     const overwrite = (): void => {
       const some = written.splice(0, 40)
       if (some.length === 0) return
@@ -103,7 +98,7 @@ test.each([1, 2, 17, 200, 500].flatMap((limit) => [4_000, 40_000].map((bytes) =>
 )
 
 test('a view holds back a bounded number of references', () => {
-  const { harness, view } = scattered(6, 40_000)
+  const { harness, view } = scattered(40_000)
   const all = readAll(harness, view, 1)[0] ?? []
   const places = byKey(all).map((row, i) => Math.abs(all.indexOf(row) - i))
   // A sixteenth of a file has room for 28 references, and up to 20 short rows lie between them.
@@ -112,7 +107,7 @@ test('a view holds back a bounded number of references', () => {
 })
 
 test('a view does not return to a group whose rows it has read', () => {
-  const { harness } = scattered(6)
+  const { harness } = scattered()
   const starts: Uint8Array[] = []
   const open = harness.rows.view.bind(harness.rows)
   harness.rows.view = () => {
@@ -130,7 +125,6 @@ test('a view does not return to a group whose rows it has read', () => {
 
 test('a background check reads one page of rows at a time', () => {
   const harness = new CacheHarness('check', { valueLimits: { ...LIMITS, valueFileBytes: MIB } })
-  harness.cache.setVersion(6)
   harness.run(100)
   for (const i of numbers(50)) harness.set(1, `x${99 - i}`, 'v'.repeat(200))
   harness.flush()
@@ -141,7 +135,7 @@ test('a background check reads one page of rows at a time', () => {
 })
 
 test('a damaged value in a run is named', () => {
-  const { harness, view } = scattered(6)
+  const { harness, view } = scattered()
   const [file = ''] = harness.disk.list()
   const bytes = harness.disk.read(file, 0, harness.disk.size(file)).slice()
   harness.disk.replace(file, bytes.fill(0, RECORD_BYTES + 500, RECORD_BYTES + 510))
@@ -152,7 +146,7 @@ test('a damaged value in a run is named', () => {
 })
 
 test('a view that holds references back expires when a full disk needs their files', () => {
-  const { harness, view, written } = scattered(6, 40_000)
+  const { harness, view, written } = scattered(40_000)
   nextPage(harness, view, 5)
   harness.write(written.map(({ key }) => ({ key, value: undefined })))
   harness.collect(60_000)
@@ -162,7 +156,7 @@ test('a view that holds references back expires when a full disk needs their fil
 })
 
 test('a view that is released during a page of several reads starts no further read', () => {
-  const { harness, view } = scattered(6)
+  const { harness, view } = scattered()
   // The rows after these hold only references.
   nextPage(harness, view, FLUSHES)
   let pages = 0

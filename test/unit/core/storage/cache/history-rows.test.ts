@@ -1,6 +1,5 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { HISTORY_SINCE } from '../../../../../src/base/protocol/formats.ts'
 import { blockKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { stateKey, statePrefix } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { CacheHarness } from './cache-harness.ts'
@@ -16,7 +15,6 @@ function storeBehindCache({ store }: CacheHarness, key: string): void {
 test('blocks go to value files, and neither writing nor reading them evicts a key', () => {
   const harness = new CacheHarness('blocks', { cacheBytes: 10_000 })
   const table = harness.cache.table(1)
-  harness.cache.setVersion(HISTORY_SINCE)
   harness.set(1, 'hot', 'value')
   for (const key of BLOCKS) table.set(key, ROW)
   harness.flush()

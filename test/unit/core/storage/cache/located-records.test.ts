@@ -17,7 +17,6 @@ const recordOf = (number: number, fill = number): Uint8Array =>
 /** The records are in a value file at known locations, and the cache holds a quarter of them. */
 function loaded(seed: string) {
   const harness = new CacheHarness(seed, { cacheBytes: (COUNT / 4) * RECORD_BYTES })
-  harness.cache.setVersion(5)
   const table = harness.cache.table(1)
   for (const number of NUMBERS) table.set(keyOf(number), recordOf(number))
   harness.flush()

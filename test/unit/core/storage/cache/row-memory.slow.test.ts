@@ -18,7 +18,6 @@ const GROUP = 1
 function open(seed: string, rowMemoryBytesMax = 0): CacheHarness {
   const rowMemoryLimits = { rowMemoryBytesMax, diskFullBytes: 0 }
   const harness = new CacheHarness(seed, { rowMemoryLimits })
-  harness.cache.setVersion(4)
   return harness
 }
 

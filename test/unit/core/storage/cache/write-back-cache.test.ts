@@ -309,19 +309,19 @@ test('a store with a newer format throws StoreNewer', () => {
   expect(() => harness.crash()).toThrow(StoreNewer)
 })
 
-test('an older build refuses the store after a cluster upgrade', () => {
+test('an older build refuses a store that this one has opened or upgraded', () => {
   const harness = new CacheHarness('upgraded')
-  const open = (): WriteBackCache =>
-    new WriteBackCache(harness.store, { valueDisk: harness.disk, onFault: () => {}, version: 1 })
-  harness.set(1, 'a', '1')
-  harness.flush()
-  harness.cache.setVersion(1)
+  const open = (version = 7): WriteBackCache =>
+    new WriteBackCache(harness.store, { valueDisk: harness.disk, onFault: () => {}, version })
+  harness.run(1000)
+  expect(() => open(5)).toThrow(/version 6.*this one knows 5/)
+  harness.cache.setVersion(7)
   harness.run(1000)
   open()
-  harness.cache.setVersion(2)
+  harness.cache.setVersion(8)
   harness.run(1000)
-  expect(open).toThrow(/version 2.*this one knows 1/)
-  harness.cache.setVersion(1)
+  expect(open).toThrow(/version 8.*this one knows 7/)
+  harness.cache.setVersion(7)
   harness.run(1000)
   expect(open).toThrow(StoreNewer)
 })
@@ -363,6 +363,7 @@ test('a corrupt record is never returned', () => {
     store.write([{ key: stateKey(statePrefix(1, 0), utf8('key')), value: utf8(record) }], () => {})
     sim.runUntil(sim.now + 100)
   }
+  sim.runUntil(100)
   write('corrupt')
   expect(() => cache.table(1).get(utf8('key'))).toThrow('partition 0 is damaged')
   write('abc')

@@ -96,7 +96,6 @@ function indexed(
   options?: Partial<WriteBackCacheOptions>
 ): IndexHarness {
   const harness = new IndexHarness(seed, options)
-  harness.cache.setVersion(5)
   harness.tickFor(200)
   for (const name of names) harness.put(name)
   harness.base.flush()
@@ -165,7 +164,6 @@ test('a read of the index has the keys of a snapshot that overtakes it', () => {
 test('a read of a damaged index gives up, also if a whole build overtakes it', () => {
   const harness = new IndexHarness('slow read')
   const { base, cache } = harness
-  cache.setVersion(6)
   for (const name of ['a', 'b', 'c']) harness.put(name)
   base.flush()
   harness.tickFor(500)
@@ -187,16 +185,14 @@ test('a read of a damaged index gives up, also if a whole build overtakes it', (
 
 test('a store of version 4 is indexed and converted while it is written', () => {
   const harness = new IndexHarness('upgrade')
-  harness.cache.setVersion(4)
-  for (let i = 0; i < 5_000; i++) harness.put(`${i}`, i % 2 === 0 ? 592 : 1)
-  harness.base.flush()
-  harness.tickFor(500)
+  harness.base.writeAsVersion4(() => {
+    for (let i = 0; i < 5_000; i++) harness.put(`${i}`, i % 2 === 0 ? 592 : 1)
+  })
   expect([harness.list(), harness.base.store.all(INDEX), harness.base.disk.list()]).toEqual([
     undefined,
     [],
     []
   ])
-  harness.cache.setVersion(5)
   for (let i = 0; !harness.cache.keyIndex.isComplete; i++) {
     harness.cache.tick(harness.base.sim.now, 'ok')
     harness.delete(`${2 * i + 1}`)
@@ -298,11 +294,10 @@ test('a conversion that crashes again and again ends with every record and entry
   const harness = new IndexHarness('crashes')
   const random = harness.base.sim.random.fork('test')
   const { restart } = withVerification(harness)
-  harness.cache.setVersion(4)
-  for (let i = 0; i < 3_000; i++) harness.put(`${i}`, 592)
-  harness.base.flush()
-  harness.cache.setVersion(5)
-  harness.base.run(10)
+  harness.base.writeAsVersion4(() => {
+    for (let i = 0; i < 3_000; i++) harness.put(`${i}`, 592)
+  })
+  restart()
   let crashes = 0
   for (; !harness.cache.keyIndex.isComplete; crashes++) {
     harness.delete(`${random.below(3_000)}`)

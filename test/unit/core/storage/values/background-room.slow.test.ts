@@ -23,15 +23,17 @@ class SmallDisk {
   leastFreeBytes = Number.POSITIVE_INFINITY
   #usableBytes = (): number => Number.POSITIVE_INFINITY
 
-  constructor(seed: string, version: number, count: number) {
+  constructor(seed: string, count: number, { isOfVersion4 = false } = {}) {
     this.base = new CacheHarness(seed, {
       valueLimits: { ...VALUE_LIMITS, valueFileBytes: 100 * RECORD_BYTES },
       space: { usableBytes: () => this.#usableBytes(), lowBytes: LOW_BYTES, fullBytes: FULL_BYTES }
     })
     this.#usableBytes = () => this.base.disk.space().freeBytes
-    this.base.cache.setVersion(version)
-    this.base.run(100)
-    for (let i = 0; i < count; i++) this.base.cache.table(1).set(keyAt(i), recordAt(i))
+    const write = (): void => {
+      for (let i = 0; i < count; i++) this.base.cache.table(1).set(keyAt(i), recordAt(i))
+    }
+    if (isOfVersion4) this.base.writeAsVersion4(write)
+    else write()
     this.base.flush()
   }
 
@@ -70,7 +72,7 @@ class SmallDisk {
 }
 
 test('a purge waits until the live values of a file fit', () => {
-  const node = new SmallDisk('purge', 5, 100)
+  const node = new SmallDisk('purge', 100)
   node.delete(0)
   node.leaveFree(50 * RECORD_BYTES)
   node.base.cache.purge()
@@ -83,7 +85,7 @@ test('a purge waits until the live values of a file fit', () => {
 })
 
 test('a pass stops if another program takes its room, and loses no value', () => {
-  const node = new SmallDisk('taken', 5, 100)
+  const node = new SmallDisk('taken', 100)
   node.delete(0)
   node.leaveFree(300 * RECORD_BYTES)
   const write = node.base.store.write.bind(node.base.store)
@@ -102,7 +104,7 @@ test('a pass stops if another program takes its room, and loses no value', () =>
 })
 
 test('a pass loses no value if its room is taken between the reads and the write of a step', () => {
-  const node = new SmallDisk('refused', 5, 100)
+  const node = new SmallDisk('refused', 100)
   node.delete(0)
   node.leaveFree(300 * RECORD_BYTES)
   const { room } = node.base.cache.values as SeparatedStore
@@ -119,9 +121,8 @@ test('a pass loses no value if its room is taken between the reads and the write
 })
 
 test('a build of the key index moves no more values than leave the disk far from `low`', () => {
-  const node = new SmallDisk('build', 4, 3_000)
+  const node = new SmallDisk('build', 3_000, { isOfVersion4: true })
   node.leaveFree(2_000 * RECORD_BYTES)
-  node.base.cache.setVersion(5)
   node.tickFor(1_000)
   expect(node.base.cache.keyIndex.isComplete).toBe(true)
   expect(node.fileBytes).toBeGreaterThan(500 * RECORD_BYTES)
@@ -130,9 +131,8 @@ test('a build of the key index moves no more values than leave the disk far from
 })
 
 test('a build waits while the disk is nearly `low`', () => {
-  const node = new SmallDisk('step', 4, 1_000)
+  const node = new SmallDisk('step', 1_000, { isOfVersion4: true })
   node.leaveFree(1.5 * LOW_BYTES)
-  node.base.cache.setVersion(5)
   node.tickFor(1_000)
   expect([node.base.cache.keyIndex.isComplete, node.fileBytes]).toEqual([false, 0])
   node.leaveFree(5_000 * RECORD_BYTES)
@@ -142,7 +142,7 @@ test('a build waits while the disk is nearly `low`', () => {
 })
 
 test('a store without any free space starts, and builds its index later', () => {
-  const node = new SmallDisk('start', 5, 10)
+  const node = new SmallDisk('start', 10)
   node.tickFor(300)
   node.leaveFree(0)
   node.base.store.bytesMax = 0
@@ -156,7 +156,7 @@ test('a store without any free space starts, and builds its index later', () => 
 })
 
 test('a purge compacts the tables after it has dropped the last records that name a key', () => {
-  const node = new SmallDisk('names', 5, 2)
+  const node = new SmallDisk('names', 2)
   // This overwrite does not know the old value, so that stays in the index of its file.
   node.base.crash()
   node.base.cache.table(1).set(keyAt(0), recordAt(0, 20))
@@ -187,7 +187,7 @@ test.each([
   [0, true],
   [FULL_BYTES, false]
 ])('beside a flush and a compaction of %i bytes, a move fits: %s', (compactionBytes, fits) => {
-  const node = new SmallDisk('compaction', 7, 10)
+  const node = new SmallDisk('compaction', 10)
   const { cache, store } = node.base
   node.leaveFree(1.5 * FULL_BYTES)
   store.compactionBytes = compactionBytes

@@ -12,7 +12,7 @@ const DISK_BYTES = 100_000
 
 /** Overwrites 300 kB that an older version has left in the tables. */
 function fileBytesAfterUpgrade(valueAt: (i: number) => Uint8Array, diskBytes: number): number {
-  const harness = new SeparatedHarness('upgrade', { version: 5, limits: VALUE_LIMITS })
+  const harness = new SeparatedHarness('upgrade', { limits: VALUE_LIMITS })
   const writes = numbers(300).map((i) => ({
     key: keyOf(`${i}`),
     value: valueAt(i),

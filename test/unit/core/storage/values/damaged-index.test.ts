@@ -19,7 +19,6 @@ const RECORD = sealedRow(KEPT, [seededRandom('record').bytes(992)])
 function withLostIndexRecord(seed: string, isRepairable = true): CacheHarness {
   const harness = new CacheHarness(seed)
   const { cache, store } = harness
-  cache.setVersion(5)
   harness.run(100)
   cache.table(1).set(KEPT, RECORD)
   cache.table(1).set(DELETED, RECORD)

@@ -60,7 +60,7 @@ test('with enough memory, nearly all keys hit, in under 90 bytes each', () => {
 })
 
 test('a store keeps the head only while the latest record is in a file', () => {
-  const harness = new SeparatedHarness('heads', { version: 6, limits: VALUE_LIMITS })
+  const harness = new SeparatedHarness('heads', { limits: VALUE_LIMITS })
   const key = keyOf('a')
   const revision = (): number | undefined => fieldsOf(harness.store.heads.find(key)?.head)?.revision
   const small = encodeRecord(subKeyOf(key), { value: VALUE.slice(0, 9), revision: 9, created: 1 })

@@ -33,8 +33,8 @@ function renew(harness: SeparatedHarness, value: Uint8Array): void {
   expect(harness.wait((done) => harness.store.write([write], done))).toBeUndefined()
 }
 
-function stored(first: Uint8Array, version = 6): SeparatedHarness {
-  const harness = new SeparatedHarness('kept', { version, limits })
+function stored(first: Uint8Array): SeparatedHarness {
+  const harness = new SeparatedHarness('kept', { limits })
   harness.write([{ key: KEY, value: first }])
   harness.collect(500)
   return harness
@@ -104,16 +104,6 @@ test('a value that differs in one byte, or that the disk has damaged, is written
   damaged.disk.flipBit(valueFileName(1), 8 * 500)
   renew(damaged, recordOf(2, EXPIRY))
   expect(damaged.store.get(KEY)).toEqual(recordOf(2, EXPIRY))
-})
-
-test.each([
-  [5, false],
-  [6, true]
-])('in version %i, a new expiry keeps the value: %s', (version, isKept) => {
-  const [first, second] = [recordOf(1, EXPIRY), recordOf(2, EXPIRY + 1)]
-  expect(stored(first, version).store.keptValues.isLikely(subKeyOf(KEY), first, second)).toBe(
-    isKept
-  )
 })
 
 test('a value that changes within the head is written again, so that an erasure finds it', () => {

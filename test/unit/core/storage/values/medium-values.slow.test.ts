@@ -17,18 +17,15 @@ import { filled, keyOf, SeparatedHarness } from './store-harness.ts'
 const limits = { ...VALUE_LIMITS, valueFileBytes: 10_000 }
 
 describe('medium values', () => {
-  test.each([
-    [4, 0],
-    [5, 512]
-  ])('in version %i, value files get %i bytes of a record of 512', (version, bytes) => {
-    const harness = new SeparatedHarness('sizes', { version, limits })
+  test('value files get a record of 512 bytes, but no smaller one and no other row', () => {
+    const harness = new SeparatedHarness('sizes', { limits })
     harness.set({ medium: filled('m', 512), small: filled('s', 511) })
     harness.write([{ key: stateKey(statePrefix(1, 0), utf8('s')), value: new Uint8Array(4_000) }])
-    expect(harness.diskBytes).toBe(bytes)
+    expect(harness.diskBytes).toBe(512)
   })
 
   test('gets, overwrites and moves of known keys look up no row', () => {
-    const harness = new SeparatedHarness('lookups', { version: 5, limits })
+    const harness = new SeparatedHarness('lookups', { limits })
     put(harness, numbers(100), 'old')
     const lookups = countLookups(harness)
     const changed = numbers(100).filter((i) => i % 5 > 0)
@@ -43,7 +40,7 @@ describe('medium values', () => {
   })
 
   test('a small value or a delete replaces a known location, also without a hint', () => {
-    const harness = new SeparatedHarness('replaced', { version: 5, limits })
+    const harness = new SeparatedHarness('replaced', { limits })
     put(harness, [0, 1], 'old')
     const small = recordOf(keyOf('0'), 'new', 10)
     harness.write([
@@ -57,7 +54,7 @@ describe('medium values', () => {
   })
 
   test('a cold store fetches the rows that a batch deletes unread, and blocks in a page', () => {
-    const harness = new SeparatedHarness('cold', { version: 5, limits })
+    const harness = new SeparatedHarness('cold', { limits })
     const block = stateKey(statePrefix(1, 0), blockKey(1))
     put(harness, [0], 'old')
     harness.write([{ key: block, value: utf8(filled('block')) }])
@@ -70,7 +67,7 @@ describe('medium values', () => {
   })
 
   test('a cold page fetches the neighbouring values of each file together', () => {
-    const harness = new SeparatedHarness('runs', { version: 5, limits })
+    const harness = new SeparatedHarness('runs', { limits })
     put(harness, numbers(30), 'old')
     const { disk, rows } = harness
     const prefetch = disk.prefetch.bind(disk)
@@ -87,7 +84,7 @@ describe('medium values', () => {
 
   test('a cold collection and busy callers share the disk, so that neither waits long', () => {
     const large = { ...VALUE_LIMITS, valueFileBytes: 500_000, locationMisses: 1e9 }
-    const harness = new SeparatedHarness('shared disk', { version: 5, limits: large })
+    const harness = new SeparatedHarness('shared disk', { limits: large })
     put(harness, numbers(500), 'old')
     put(harness, numbers(250), 'new')
     harness.crash()
@@ -120,7 +117,7 @@ describe('medium values', () => {
   })
 
   test('the head of a value needs no value file', () => {
-    const harness = new SeparatedHarness('head', { version: 5, limits })
+    const harness = new SeparatedHarness('head', { limits })
     put(harness, [0], 'old')
     harness.crash()
     harness.disk.corrupt('value-0000000001.data', 0, 1_000)
@@ -132,7 +129,7 @@ describe('medium values', () => {
 
 describe('live bytes', () => {
   function withGarbage(seed: string): SeparatedHarness {
-    const harness = new SeparatedHarness(seed, { version: 5, limits })
+    const harness = new SeparatedHarness(seed, { limits })
     put(harness, numbers(100), 'old')
     put(harness, [3, 14, 15, 92], 'new')
     harness.crash()
@@ -160,7 +157,7 @@ describe('live bytes', () => {
   })
 
   test('a file with many values is measured less often', () => {
-    const harness = new SeparatedHarness('often', { version: 5, limits: VALUE_LIMITS })
+    const harness = new SeparatedHarness('often', { limits: VALUE_LIMITS })
     put(harness, numbers(10_000), 'v')
     harness.crash()
     const lookups = countLookups(harness)
@@ -171,7 +168,7 @@ describe('live bytes', () => {
   })
 
   test('a file is measured correctly while its values are overwritten', () => {
-    const harness = new SeparatedHarness('measure', { version: 4, limits: VALUE_LIMITS })
+    const harness = new SeparatedHarness('measure', { limits: VALUE_LIMITS })
     const value = new Uint8Array(VALUE_LIMITS.largeValueBytes)
     const write = (names: readonly number[]): unknown =>
       harness.write(names.map((i) => ({ key: keyOf(`${10_000 + i}`), value })))
@@ -186,7 +183,6 @@ describe('live bytes', () => {
 
 test('after a crash, a few lookups load all locations, also beside writes', () => {
   const harness = new SeparatedHarness('loading', {
-    version: 5,
     limits: { ...VALUE_LIMITS, locationMisses: 2 }
   })
   const keys = numbers(5_000).map((i) => keyOf(`${i}`))
@@ -205,7 +201,6 @@ test('after a crash, a few lookups load all locations, also beside writes', () =
 
 test('with too much garbage, a step moves as many values as a flush writes', () => {
   const harness = new SeparatedHarness('saturated', {
-    version: 5,
     limits: { ...VALUE_LIMITS, valueFileBytes: 4_000_000 }
   })
   const { rows, store } = harness
@@ -225,7 +220,7 @@ test('with too much garbage, a step moves as many values as a flush writes', () 
 })
 
 test('a view that keeps emptied files is asked to hurry', () => {
-  const harness = new SeparatedHarness('held', { version: 5, limits })
+  const harness = new SeparatedHarness('held', { limits })
   put(harness, numbers(40), 'first')
   const view = harness.store.view()
   put(harness, numbers(40), 'second')
@@ -309,7 +304,7 @@ function putKeys(harness: SeparatedHarness, keys: readonly Uint8Array[], length 
 }
 
 test('locations are loaded although a move has touched the replaced generation', () => {
-  const harness = new SeparatedHarness('generations', { version: 5, limits: VALUE_LIMITS })
+  const harness = new SeparatedHarness('generations', { limits: VALUE_LIMITS })
   const { reader } = harness.store
   const keys = keysIn(1, 200, 1)
   putKeys(harness, keys)
@@ -321,7 +316,7 @@ test('locations are loaded although a move has touched the replaced generation',
 })
 
 test('values that are too large for the cache load no locations', () => {
-  const harness = new SeparatedHarness('large', { version: 5, limits: VALUE_LIMITS })
+  const harness = new SeparatedHarness('large', { limits: VALUE_LIMITS })
   putKeys(harness, keysIn(1, 10))
   putKeys(harness, [keyOf('large')], 600_000)
   harness.crash()
@@ -331,7 +326,7 @@ test('values that are too large for the cache load no locations', () => {
 })
 
 test.each([100, 992])('the live bytes of a record of %i cover all that it stores', (length) => {
-  const harness = new SeparatedHarness('live', { version: 5, limits })
+  const harness = new SeparatedHarness('live', { limits })
   const key = keyOf('a')
   putKeys(harness, [key], length)
   expect(harness.store.storedBytesOf(subKeyOf(key), recordOf(key, 'v', length))).toBe(
@@ -344,7 +339,6 @@ test.each([
   ['no further page once the cache is full', 1_000, 1]
 ])('a load reads %s', (name, entries, pages) => {
   const harness = new SeparatedHarness(name, {
-    version: 5,
     limits: { ...VALUE_LIMITS, locationMisses: 1, locationCacheBytes: 12 * entries }
   })
   const keys = keysIn(1, 4_200).sort(compareBytes)
@@ -358,7 +352,6 @@ test.each([
 
 test('a few misses do not load a group whose locations are nearly all known', () => {
   const harness = new SeparatedHarness('known', {
-    version: 5,
     limits: { ...VALUE_LIMITS, locationMisses: 1 }
   })
   const keys = keysIn(1, 500)

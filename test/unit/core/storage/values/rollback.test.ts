@@ -9,7 +9,6 @@ const KEY = dataKey(utf8('key'))
 test('a value file outlasts the write-ahead log with the batches that emptied it', () => {
   const harness = new CacheHarness('rollback')
   const { cache, store, disk } = harness
-  cache.setVersion(5)
   harness.run(100)
   for (const row of [sealedRow(KEY, [new Uint8Array(992)]), undefined]) {
     cache.table(1).set(KEY, row)

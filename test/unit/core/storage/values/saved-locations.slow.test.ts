@@ -25,14 +25,14 @@ const metaRow = (byte: number) => ({
   value: Uint8Array.of(byte)
 })
 
-function saved(seed: string, version = 5): SeparatedHarness {
+function saved(seed: string): SeparatedHarness {
   const limits = {
     ...VALUE_LIMITS,
     largeValueBytes: 512,
     locationCacheBytes: 4_096,
     locationMisses: 2
   }
-  const harness = new SeparatedHarness(seed, { version, limits })
+  const harness = new SeparatedHarness(seed, { limits })
   harness.write([metaRow(1)])
   put(harness, ALL, 'old')
   harness.collect(200)
@@ -118,11 +118,11 @@ test('a stop while the next file is being prepared leaves the previous one', () 
   expect([isStopped, lookupsAfterKill(harness, 'new')]).toEqual([true, 0])
 })
 
-test('a low disk gets the space of the file back, and version 4 has no file', () => {
+test('a low disk gets the space of the file back', () => {
   const harness = saved('low')
   harness.level = 'low'
   harness.collect(200)
-  expect([harness.disk.size(FILE), saved('old', 4).disk.size(FILE)]).toEqual([-1, -1])
+  expect(harness.disk.size(FILE)).toBe(-1)
 })
 
 test.each(['out-of-space', 'unwritable', 'temporary'] as const)(

@@ -10,8 +10,7 @@ import {
   GROUP_POINTER,
   groupRange,
   pointerKey,
-  prefixRange,
-  VERSION_KEY
+  prefixRange
 } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
 import { filled, keyOf, LIMITS, SeparatedHarness } from './store-harness.ts'
@@ -42,17 +41,6 @@ describe('writes', () => {
     expect(harness.diskBytes).toBe(100)
     expect(harness.rows.get(keyOf('large'))).toHaveLength(REFERENCE_BYTES)
     expect(harness.content()).toEqual(content)
-  })
-
-  test('no value file is written before the store has version 3', () => {
-    const harness = new SeparatedHarness('version', { version: 2 })
-    harness.set({ a: filled('a') })
-    const upgrade = { key: VERSION_KEY, value: Uint8Array.of(3) }
-    harness.write([...harness.batchOf({ b: filled('b') }), upgrade])
-    expect(harness.disk.list()).toEqual([])
-    harness.set({ c: filled('c') })
-    expect(harness.diskBytes).toBe(1_000)
-    expect(harness.content()).toEqual({ a: filled('a'), b: filled('b'), c: filled('c') })
   })
 
   test('a value that looks like a reference is read as it was written', () => {

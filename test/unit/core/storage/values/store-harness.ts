@@ -13,8 +13,7 @@ import {
   rangeAfter,
   stateKey,
   statePrefix,
-  subKeyOf,
-  VERSION_KEY
+  subKeyOf
 } from '../../../../../src/core/storage/layout/store-keys.ts'
 import {
   SeparatedStore,
@@ -48,14 +47,13 @@ export class SeparatedHarness {
   #process: Process
   #restarts = 0
 
-  constructor(seed: string, { version = 3, limits = LIMITS } = {}) {
+  constructor(seed: string, { limits = LIMITS } = {}) {
     this.#limits = limits
     this.sim = new Simulator(seed)
     this.rows = new SimulatedStore(this.sim, 'rows')
     this.disk = new SimulatedDisk(this.sim, 'values', { pageCache: this.rows.pageCache })
     this.#process = this.sim.spawn('process 0')
     this.store = this.#open()
-    this.write([{ key: VERSION_KEY, value: Uint8Array.of(version) }])
   }
 
   get diskBytes(): number {

@@ -9,7 +9,7 @@ const RECORD_BYTES = 1_000
 
 function withRecords(count: number): SeparatedHarness {
   const limits = { ...LIMITS, valueFileBytes: 1024 * 1024 }
-  const harness = new SeparatedHarness('runs', { version: 6, limits })
+  const harness = new SeparatedHarness('runs', { limits })
   put(harness, numbers(count), 'new')
   return harness
 }

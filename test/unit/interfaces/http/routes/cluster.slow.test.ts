@@ -55,16 +55,16 @@ test('a change is answered at its timeout if the node cannot save the new map', 
 })
 
 test('an upgrade is offered when possible and raises the version once', async () => {
-  const versions = new Map(['a', 'b', 'c', 'd'].map((id) => [id, 7]))
+  const versions = new Map(['a', 'b', 'c', 'd'].map((id) => [id, 8]))
   const view = backend.clusterView as ClusterView
   backend.clusterView = { ...view, versions: new Map([...versions, ['d', 1]]) }
   expect(await resultOf('GET /v1/cluster')).not.toHaveProperty('upgradeTo')
   backend.clusterView = { ...view, versions }
   const before = await resultOf('GET /v1/cluster')
-  expect(before).toMatchObject({ upgradeTo: 7, settings: { clusterVersion: 1 } })
-  expect(before).toMatchObject({ nodes: [{ version: 7 }, {}, {}, {}] })
+  expect(before).toMatchObject({ upgradeTo: 8, settings: { clusterVersion: 1 } })
+  expect(before).toMatchObject({ nodes: [{ version: 8 }, {}, {}, {}] })
   const upgraded = await resultOf('POST /v1/cluster/upgrade')
-  expect(upgraded).toMatchObject({ epoch: 2, settings: { clusterVersion: 7 } })
+  expect(upgraded).toMatchObject({ epoch: 2, settings: { clusterVersion: 8 } })
   expect(await resultOf('POST /v1/cluster/upgrade')).toEqual(upgraded)
   expect(await resultOf('GET /v1/cluster')).not.toHaveProperty('upgradeTo')
 })

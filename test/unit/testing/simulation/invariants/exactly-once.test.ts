@@ -60,7 +60,7 @@ const resolve = (committed: boolean): void =>
 
 const transact = (write: DataOperation, result: Result): void => {
   const parts = [{ group: GROUP, knownApplied: 0, ...workOf(write) }]
-  run(COPIER, { type: 'transact', inOrder: false, parts }, result)
+  run(COPIER, { type: 'transact', parts }, result)
 }
 
 const seal = (epoch: number): void =>

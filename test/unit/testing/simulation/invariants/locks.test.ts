@@ -68,7 +68,6 @@ test('accepts correct lock operations', () => {
   const writes = [{ type: 'increment', key: utf8('n'), by: 1 }] as const
   fixture.run({
     type: 'transact',
-    inOrder: false,
     parts: [{ group: 1, knownApplied: 0, checks, writes }]
   })
   const [holder, waiter] = fixture.entries
@@ -186,7 +185,6 @@ test('detects a write that bypasses a pessimistic lock', () => {
   const transact = (shown: number): Operation => {
     return {
       type: 'transact',
-      inOrder: false,
       parts: [{ group: 1, knownApplied: 0, ...work(shown) }]
     }
   }

@@ -374,9 +374,9 @@ test.each([
   plainPut(ANCHOR, 'other')
   const parts = [{ group: ANCHOR, knownApplied: 0, checks: [], writes: [put('a'), put('b')] }]
   const votes = [{ group: ANCHOR, applied: 2, results: numbers.map(written) }]
-  expect(() =>
-    run(ANCHOR, { type: 'transact', inOrder: false, parts }, { type: 'transacted', votes })
-  ).toThrow(/reused a revision/)
+  expect(() => run(ANCHOR, { type: 'transact', parts }, { type: 'transacted', votes })).toThrow(
+    /reused a revision/
+  )
 })
 
 const BATCH = { type: 'store-batch', index: 0, counter: 0, reads: [], answers: [] } as const

@@ -4,19 +4,20 @@ import path from 'node:path'
 import { ClassicLevel } from 'classic-level'
 import { expect, onTestFinished, test } from 'vitest'
 import { utf8 } from '../../../../../../src/base/protocol/bytes.ts'
-import { VERSION_KEY } from '../../../../../../src/core/storage/layout/store-keys.ts'
 import { Database } from '../../../../../../src/core/storage/leveldb/database/database.ts'
 
 const EMPTY = new Uint8Array(0)
 
-test('only version 4 gives classic-level empty values, and every read returns them', async () => {
+test('classic-level gets no empty value, and every read returns old and new ones', async () => {
   const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'keymesh-empty-'))
   onTestFinished(() => fs.rmSync(directory, { recursive: true }))
+  const old = new ClassicLevel(directory)
+  await old.put('k4', '')
+  await old.close()
   const database = await Database.open(directory, { writeBufferBytes: 2 ** 20, sync: false })
   for (const version of [4, 5]) {
     const key = utf8(`k${version}`)
-    await database.write([{ key: VERSION_KEY, value: Uint8Array.of(version) }])
-    await database.write([{ key, value: EMPTY }])
+    if (version === 5) await database.write([{ key, value: EMPTY }])
     expect([database.get(key), await database.getInThread(key)]).toEqual([EMPTY, EMPTY])
     for (const hint of [{}, { isAscii: true }, { skip: () => undefined }]) {
       const range = { gte: key, lt: utf8('l'), ...hint }
