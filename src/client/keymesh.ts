@@ -61,6 +61,7 @@ import {
   EXPIRY_OPTIONS,
   type OptionName
 } from './calls/arguments.ts'
+import { refuseInTransaction } from './calls/enclosing.ts'
 import { type ClientInternals, type ClientLinks, INTERNALS } from './calls/internals.ts'
 import { Namespace } from './calls/namespace.ts'
 import { toPromise, unexpectedReply } from './calls/promises.ts'
@@ -68,7 +69,7 @@ import { runtimeOf } from './calls/runtime.ts'
 import { traceCalls } from './calls/tracing.ts'
 import { closeGracefully } from './close.ts'
 import { jsonOrText } from './codecs/codecs.ts'
-import { clearRange, countKeys } from './keys/ranges.ts'
+import { BOUNDS, clearRange, countKeys } from './keys/ranges.ts'
 import { RedisReader, type RedisReaderDeps } from './keys/redis.ts'
 import {
   awaitMap,
@@ -81,6 +82,7 @@ import {
 import { openSnapshot } from './keys/snapshot.ts'
 import { checkLockOptions, LockHandle, leaseCheck, lockCheck, lockStatusOf } from './locks/locks.ts'
 import { type CallContext, createCallContext } from './operations/call-context.ts'
+import { leftCallback, outsideTransactions } from './operations/callback-context.ts'
 import type { LockManager } from './operations/locks/lock-manager.ts'
 import type { LockOutcome } from './operations/locks/lock-renewal.ts'
 import { type WriteLimits, WriteOrder } from './operations/order/write-order.ts'
@@ -97,13 +99,20 @@ import type {
 } from './operations/transactions/transaction-steps.ts'
 import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/calls/types.ts'
 import type { RequestRouter } from './routing/request-router.ts'
-import { enclosingAttempts } from './transactions/self-conflicts.ts'
+import {
+  enclosingAttempt,
+  joinRead,
+  joinScan,
+  joinTxn,
+  runNested
+} from './transactions/joined-calls.ts'
 import {
   countedOf,
   type ParsedStep,
   parseChecks,
   parseSteps
 } from './transactions/transaction-arguments.ts'
+import { type Attempt, TxView } from './transactions/transaction-attempt.ts'
 import { runCallback } from './transactions/transaction-callback.ts'
 import { iterateChanges } from './watches/changes.ts'
 import { iterateWatch } from './watches/watch.ts'
@@ -295,6 +304,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       otherwise: [],
       allowsLowDisk: checked.allowLowDisk
     }
+    refuseInTransaction(this.#context, 'batch')
     const { results } = await this.#transact(request, checked)
     return decodeResults(prepared, results) as { [I in keyof O]: ResultOf<O[I], V> }
   }
@@ -311,8 +321,12 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       allowGets: true
     })
     const steps = { steps: stepsOf(prepared), otherwise: stepsOf(otherwise) }
-    const allowsLowDisk = checked.allowLowDisk
-    const outcome = await this.#transact({ if: checks, ...steps, allowsLowDisk }, checked)
+    const parsed = { if: checks, ...steps, allowsLowDisk: checked.allowLowDisk }
+    const attempt = enclosingAttempt(this.#context)
+    if (attempt && !onlyReadsKeys(parsed)) refuseInTransaction(this.#context, 'txn')
+    const outcome = await (attempt
+      ? joinTxn(attempt, parsed, checked)
+      : this.#transact(parsed, checked))
     const { committed, failed } = outcome
     const results = decodeResults(committed ? prepared : otherwise, outcome.results)
     // The compiler cannot infer that each result has the type that its operation implies.
@@ -324,18 +338,20 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const { signal, timeout, allowLowDisk } = this.#checkOptions(options, TRANSACTION_OPTIONS)
     if (typeof run !== 'function')
       throw invalid('the first argument of transaction() must be a function')
-    const timeoutMs = timeout ?? CALLBACK_TIMEOUT_MS
+    const callback = (attempt: Attempt) => run(new TxView(attempt, this.#namespace))
+    const parent = enclosingAttempt(this.#context)
+    const own = { signal, timeoutMs: timeout ?? CALLBACK_TIMEOUT_MS, allowsLowDisk: allowLowDisk }
     try {
-      return await this.#shared.pending.track(() =>
-        runCallback(this.#context, this.#namespace, run, {
-          signal,
-          timeoutMs,
-          allowsLowDisk: allowLowDisk
-        })
-      )
+      if (parent) return await runNested(parent, callback, { signal, timeout })
+      return await this.#shared.pending.track(() => runCallback(this.#context, callback, own))
     } catch (error) {
       throw withCallers(error)
     }
+  }
+
+  outsideTransaction<R>(run: () => R): R {
+    if (typeof run === 'function') return outsideTransactions(run)
+    throw invalid('the argument of outsideTransaction() must be a function')
   }
 
   scan<T extends V = V>(
@@ -351,24 +367,33 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       ...scanTarget(this.#namespace, range, partitionCount(this.#context)),
       consistency: consistency ?? this.#defaults.consistency
     })
+    const decode = scanDecoder<V, T>(this.#namespace, scanOptions.keysOnly)
+    const attempt = this.#attemptFor(consistency)
+    if (attempt) return joinScan(attempt, queryOf(), { signal, timeout, decode })
     const timeoutMs = timeout ?? this.#defaults.timeoutMs
     const query = this.#context.map
       ? queryOf()
       : () => awaitMap(this.#context, { timeoutMs, signal }).then(queryOf)
-    const decode = scanDecoder<V, T>(this.#namespace, scanOptions.keysOnly)
     return iterateScan(this.#context, query, { timeoutMs, signal, decode })
   }
 
-  count(options: CountOptions = {}): Promise<number> {
-    return countKeys(this[INTERNALS], options, this.#defaults.consistency)
+  async count(options: CountOptions = {}): Promise<number> {
+    if (this.#attemptFor(options?.consistency) === undefined)
+      return await countKeys(this[INTERNALS], options, this.#defaults.consistency)
+    checkNames(options, [...BOUNDS, ...READ_OPTIONS])
+    let count = 0
+    for await (const _ of this.scan({ ...options, keysOnly: true })) count++
+    return count
   }
 
-  snapshot(options: SnapshotOptions = {}): Promise<Snapshot<V>> {
-    return openSnapshot(this[INTERNALS], options)
+  async snapshot(options: SnapshotOptions = {}): Promise<Snapshot<V>> {
+    refuseInTransaction(this.#context, 'snapshot')
+    return await openSnapshot(this[INTERNALS], options)
   }
 
-  clear(options: ClearOptions): Promise<Cleared> {
-    return this.#shared.pending.track(() => clearRange(this[INTERNALS], options))
+  async clear(options: ClearOptions): Promise<Cleared> {
+    refuseInTransaction(this.#context, 'clear')
+    return await this.#shared.pending.track(() => clearRange(this[INTERNALS], options))
   }
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W> {
@@ -442,21 +467,29 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return checkOptions(options, names)
   }
 
+  /** The transaction that a read joins. */
+  #attemptFor(consistency = this.#defaults.consistency): Attempt | undefined {
+    return consistency === 'strong' ? enclosingAttempt(this.#context) : undefined
+  }
+
+  get #writes(): WriteOrder {
+    return this.#shared.writes.within(leftCallback(this.#context))
+  }
+
   async #read(key: Key, options: GetOptions | undefined): Promise<ReadRecord | undefined> {
     const checked = this.#checkOptions(options, GET_OPTIONS)
     const consistency = checked.consistency ?? this.#defaults.consistency
     const fullKey = this.#namespace.fullKey(key)
+    const attempt = this.#attemptFor(consistency)
+    if (attempt) return (await joinRead(attempt, [fullKey], checked))[0]
     const outcome = await this.#call({ kind: 'get', key: fullKey, consistency }, checked)
     return outcome.record
   }
 
   /** Sends a write, and throws if the state machine rejected it. */
   async #mutate(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
-    const enclosing = enclosingAttempts(this.#context)
-    for (const attempt of enclosing) attempt.beforeWrite([operation])
-    const writes = this.#shared.writes.within(enclosing.at(-1))
-    const { result } = await this.#sendWrite(writes, operation, checked)
-    for (const attempt of enclosing) attempt.afterWrite([operation], [result])
+    refuseInTransaction(this.#context, operation.type)
+    const { result } = await this.#sendWrite(operation, checked)
     if (result.type === 'conflict') throw new ConflictError(result.revision, checked.ifRevision)
     if (result.type === 'not-a-number') {
       throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
@@ -465,13 +498,10 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return result
   }
 
-  #sendWrite(
-    writes: WriteOrder,
-    operation: DataOperation,
-    checked: CheckedOptions
-  ): Promise<{ result: KeyResult }> {
+  #sendWrite(operation: DataOperation, checked: CheckedOptions): Promise<{ result: KeyResult }> {
     const { lease, fence = lease, signal } = checked
     const limits = this.#limitsOf(checked)
+    const writes = this.#writes
     if (fence !== undefined) {
       const check = lockCheck(this.#namespace, fence)
       const change = { fence: lease ? leaseCheck(check, operation.key) : check, operation }
@@ -488,6 +518,8 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     keys: readonly Uint8Array[],
     { signal, timeout, consistency = this.#defaults.consistency }: CheckedOptions
   ): Promise<readonly (ReadRecord | undefined)[]> {
+    const attempt = this.#attemptFor(consistency)
+    if (attempt) return await joinRead(attempt, keys, { signal, timeout })
     const options = { timeoutMs: timeout ?? this.#defaults.timeoutMs }
     const { records } = await this.#track(signal, (done: (read: ReadManyOutcome) => void) =>
       readMany(this.#context, { keys, consistency }, options, done)
@@ -495,22 +527,14 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return records
   }
 
-  async #transact(
+  #transact(
     request: TransactionRequest,
     checked: CheckedOptions
   ): Promise<Extract<TransactionOutcome, { ok: true }>> {
     const limits = this.#limitsOf(checked)
-    const { steps, otherwise } = request
-    const enclosing = enclosingAttempts(this.#context)
-    for (const attempt of enclosing) attempt.beforeRequest(request)
-    const outcome = await this.#track(
-      checked.signal,
-      (done: (outcome: TransactionOutcome) => void) =>
-        this.#shared.writes.within(enclosing.at(-1)).transact(request, limits, done)
+    return this.#track(checked.signal, (done: (outcome: TransactionOutcome) => void) =>
+      this.#writes.transact(request, limits, done)
     )
-    for (const attempt of enclosing)
-      attempt.afterWrite(outcome.committed ? steps : otherwise, outcome.results)
-    return outcome
   }
 
   /** Like `toPromise`, but makes `close` wait for the operation. */
@@ -538,8 +562,13 @@ shareClasses({ KeyMeshClient })
 
 traceCalls(KeyMeshClient.prototype, {
   iterators: ['scan', 'watch', 'changes'],
-  except: ['namespace', 'redis']
+  except: ['namespace', 'redis', 'outsideTransaction']
 })
+
+function onlyReadsKeys({ if: checks, steps, otherwise }: TransactionRequest): boolean {
+  const isRead = [...steps, ...otherwise].every(({ type }) => type === 'get')
+  return isRead && checks.every(({ type }) => type !== 'lock')
+}
 
 function stepsOf(prepared: readonly ParsedStep[]): TransactionRequest['steps'] {
   return prepared.map(({ step }) => step)

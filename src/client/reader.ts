@@ -82,8 +82,8 @@ class ReaderClient<V> implements KeyMeshReader<V> {
   }
 
   async #read<T extends V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined> {
-    const { router, defaults } = this.#backend
-    const { namespace } = this.#internals
+    const { defaults } = this.#backend
+    const { context, namespace } = this.#internals
     const {
       signal,
       timeout: timeoutMs = defaults.timeoutMs,
@@ -93,7 +93,7 @@ class ReaderClient<V> implements KeyMeshReader<V> {
     const decoder = namespace.decoderFor(key)
     const operation = { kind: 'get', key: namespace.fullKey(key), consistency } as const
     const { record } = await toPromise(signal, (done: OnOutcome<'get'>) =>
-      router.call(operation, { timeoutMs, queues }, done)
+      context.call(operation, { timeoutMs, queues }, done)
     )
     return decoder.entry<T>(record)
   }

@@ -236,7 +236,7 @@ export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set([
   'src/layers/aedes/emitter.ts',
   'src/layers/aedes/persistence.ts',
   'src/client/auth/cryptography.ts',
-  'src/client/transactions/callback-context.ts',
+  'src/client/operations/callback-context.ts',
   'src/layers/files/chunks.ts'
 ])
 

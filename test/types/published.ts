@@ -187,6 +187,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
     options?: CallOptions
   ): Promise<TxnResult<O, E, V>>
   transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R>
+  outsideTransaction<R>(run: () => R): R
   count(options?: Bounds & ReadOptions): Promise<number>
   changes<T extends V = V>(options?: ChangesOptions): AsyncIterableIterator<ChangeBatch<T>>
   snapshot(options?: SnapshotOptions): Promise<Snapshot<V>>

@@ -294,8 +294,9 @@ export interface Tx<V = unknown> {
   /** Reads several keys concurrently, and returns their values in order. */
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
   /**
-   * Like `kv.scan`, but also sees this attempt's earlier writes. The transaction runs again if
-   * another writer adds, changes or deletes a key in the part of the range that was iterated.
+   * Like `kv.scan`, but sees this attempt's writes, including those that the loop makes ahead of
+   * the scan. The transaction runs again if another writer adds, changes or deletes a key in the
+   * part of the range that was iterated.
    */
   scan<T extends V = V>(
     options?: TxScanOptions & { keysOnly?: false | undefined }
@@ -391,6 +392,9 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * changes before the commit, `run` is called again, so it should have no other side effects. If
    * `run` throws after consistent reads, nothing is written and the call rejects with that error.
    * `timeout` covers all attempts and defaults to 30,000.
+   *
+   * Inside `run`, this client's strong reads and nested transactions join the transaction, and its
+   * writes reject with `invalid_argument`.
    * @example
    * await kv.transaction(async (tx) => {
    *   if (((await tx.get<number>('ada')) ?? 0) < 10) throw new Error('insufficient funds')
@@ -399,6 +403,16 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * })
    */
   transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: TransactionOptions): Promise<R>
+  /**
+   * Calls `run`, and returns its result. The calls that `run` makes belong to no transaction, even
+   * inside a callback of `transaction`. They take effect at once, and again in every attempt.
+   * @example
+   * await kv.transaction(async (tx) => {
+   *   await kv.outsideTransaction(() => kv.increment('attempts'))
+   *   tx.increment('sales')
+   * })
+   */
+  outsideTransaction<R>(run: () => R): R
   /**
    * Iterates over a range, by default all keys, in byte order. Leaving the loop stops the scan. A
    * scan is not a snapshot; see docs/guarantees.md.

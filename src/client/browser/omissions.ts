@@ -18,7 +18,11 @@ export const openSnapshot = (): Promise<never> =>
 
 export class CallbackContext {
   readonly run = <A, R>(start: (argument: A) => R, argument: A): R => start(argument)
+  readonly stopObserving = (): void => {}
   readonly end = (): void => {}
 }
 
-export const runningCallbacks = () => []
+export const enclosingCallback = (): undefined => undefined
+export const leftCallback = enclosingCallback
+export const outsideTransactions = <R>(run: () => R): R => run()
+export const detached = <F>(run: F): F => run

@@ -8,7 +8,7 @@ import { type CountOutcome, countRange } from '../operations/scans/count-range.t
 import { type DeleteRangeOutcome, deleteRange } from '../operations/scans/delete-range.ts'
 import { awaitMap, partitionCount } from './scan.ts'
 
-const BOUNDS = ['prefix', 'start', 'end'] as const
+export const BOUNDS = ['prefix', 'start', 'end'] as const
 
 /** Implements `kv.count`. */
 export async function countKeys<V>(

@@ -3,6 +3,7 @@ import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import type { RedisDatabase } from '../api/api.ts'
 import type { CallOptions, Key } from '../api/key-api.ts'
 import { type CheckedOptions, checkInteger } from '../calls/arguments.ts'
+import { refuseInTransaction } from '../calls/enclosing.ts'
 import { toPromise } from '../calls/promises.ts'
 import { traceCalls } from '../calls/tracing.ts'
 import type { CallContext } from '../operations/call-context.ts'
@@ -70,6 +71,7 @@ export class RedisReader implements RedisDatabase {
   ): Promise<ValuePage | undefined> {
     const { context, pagingCall, fullKey, checkOptions } = this.#deps
     const { signal, timeout: timeoutMs = this.#deps.timeoutMs } = checkOptions(options)
+    refuseInTransaction(context, cursor === undefined ? 'redis().get' : 'redis().pages')
     const target = { database: this.#database, key: toByteString(fullKey(key)) }
     const request = cursor === undefined ? { ...target, pagingCall } : { ...target, cursor }
     // Import lazily, so that programs that read no Redis keys never load these modules.

@@ -6,6 +6,7 @@ import { type ClientInternals, internalsOf } from '../calls/internals.ts'
 import { followsAbort, hasCode, isTemporary, toPromise } from '../calls/promises.ts'
 import { tracePromise } from '../calls/tracing.ts'
 import { bytes } from '../codecs/codecs.ts'
+import { outsideTransactions } from '../operations/callback-context.ts'
 import { releaseGrant, renewedGrant } from '../operations/locks/lock-acquire.ts'
 import type { HeldLock } from '../operations/locks/lock-manager.ts'
 import type { Grant, LockOutcome, LockSpec } from '../operations/locks/lock-renewal.ts'
@@ -83,7 +84,8 @@ export async function hold<V>(
   signal?.addEventListener('abort', onAbort, { once: true })
   locks.onClose.add(onClose)
   try {
-    await tracePromise('hold', [key, options], () => locks.cleanups.track(() => holder.run()))
+    const serve = () => locks.cleanups.track(() => holder.run())
+    await tracePromise('hold', [key, options], () => outsideTransactions(serve))
   } finally {
     locks.onClose.delete(onClose)
     signal?.removeEventListener('abort', onAbort)

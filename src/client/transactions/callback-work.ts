@@ -67,6 +67,12 @@ export class CallbackWork {
     })
   }
 
+  /** Like `track`, but a failure counts only if the caller leaves it unhandled. */
+  waitFor<T>(call: Promise<T>): Promise<T> {
+    this.#begin()
+    return call.finally(() => this.#running.end())
+  }
+
   fail(error: unknown): void {
     this.failure ??= { error }
   }

@@ -32,6 +32,8 @@ export interface PendingValue {
 }
 
 export class PendingWrites {
+  /** The key of each write so far, in order. */
+  readonly journal: Uint8Array[] = []
   readonly #byName = new Map<string, PendingWrite>()
 
   put(key: Uint8Array, value: Uint8Array, expiry: PutExpiry): void {
@@ -52,7 +54,22 @@ export class PendingWrites {
     const last = steps.at(-1)
     if (last?.type !== 'increment' || hasBounds(last) || hasBounds(increment)) steps.push(increment)
     else steps[steps.length - 1] = combine(last, increment)
-    this.#byName.set(name, { write, steps })
+    this.#set(name, { write, steps })
+  }
+
+  /** Adds the writes of `later`. Throws not_a_number, and then adds none. */
+  append(later: PendingWrites): void {
+    const merged = new PendingWrites()
+    for (const name of later.#byName.keys()) {
+      const own = this.#byName.get(name)
+      if (own !== undefined) merged.#set(name, { write: own.write, steps: [...own.steps] })
+    }
+    for (const step of later.steps) {
+      if (step.type === 'put') merged.put(step.key, step.value, step)
+      else if (step.type === 'delete') merged.delete(step.key)
+      else merged.increment(step)
+    }
+    for (const [name, pending] of merged.#byName) this.#set(name, pending)
   }
 
   /**
@@ -95,6 +112,11 @@ export class PendingWrites {
     return [...this.#byName.values()].flatMap(({ steps }) => steps)
   }
 
+  #set(name: string, pending: PendingWrite): void {
+    this.#byName.set(name, pending)
+    this.journal.push(pending.write.key)
+  }
+
   /** Drops the earlier steps of the key, except those that a bound or a kept TTL depends on. */
   #replace(write: Write): void {
     const name = nameOfKey(write.key)
@@ -102,7 +124,7 @@ export class PendingWrites {
     const bounded = steps.findLastIndex((step) => step.type === 'increment' && hasBounds(step)) + 1
     steps.length = Math.max(bounded, keepsTtl(write) && createdTtlOf(steps) !== undefined ? 1 : 0)
     steps.push(write)
-    this.#byName.set(name, { write, steps })
+    this.#set(name, { write, steps })
   }
 }
 

@@ -1,10 +1,11 @@
+import { utf8Text } from '../../base/protocol/bytes.ts'
 import { shareClasses } from '../../base/protocol/copies.ts'
-import { errorOf, type Failure, failure, invalid } from '../../base/protocol/errors.ts'
+import { ConflictError, errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { SCANNED_KEYS_MAX } from '../../base/protocol/range-check.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
 import type { LockCheck, WorkCheck } from '../../base/protocol/transaction.ts'
 import type { Check, CounterOptions, ExpiryOptions, Fence, Tx } from '../api/api.ts'
-import type { CallOptions, Codec, Entry, Key, KeyEntry, TxScanOptions } from '../api/key-api.ts'
+import type { Codec, Entry, Key, KeyEntry, TxScanOptions } from '../api/key-api.ts'
 import {
   COUNTER_OPTIONS,
   checkExpiry,
@@ -16,40 +17,29 @@ import {
 import { withCallers } from '../calls/callers.ts'
 import { checkVersion, INTERNALS } from '../calls/internals.ts'
 import type { Namespace } from '../calls/namespace.ts'
-import {
-  checkScan,
-  iterateScan,
-  partitionCount,
-  SCAN_OPTIONS,
-  scanDecoder,
-  scanTarget
-} from '../keys/scan.ts'
+import { checkScan, partitionCount, SCAN_OPTIONS, scanDecoder, scanTarget } from '../keys/scan.ts'
 import { lockCheck } from '../locks/locks.ts'
+import type { CallContext } from '../operations/call-context.ts'
+import {
+  CallbackContext,
+  enclosingCallback,
+  type RunningCallback
+} from '../operations/callback-context.ts'
 import type { StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
-import { readAll } from '../operations/transactions/consistent-get.ts'
-import type { TransactionRetries } from '../operations/transactions/transaction-retries.ts'
+import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
 import {
   type Condition,
-  distinct,
   type KeyCondition,
-  nameOfKey,
-  type ReadKey,
-  type ReadSet
+  nameOfKey
 } from '../operations/transactions/transaction-steps.ts'
 import { CallbackWork } from './callback-work.ts'
+import type { Extension } from './extensions.ts'
 import { PendingWrites } from './pending-writes.ts'
 import { parseCheck } from './transaction-arguments.ts'
 import { checkTxOptions, refuseOptions } from './transaction-options.ts'
 import { TransactionScan } from './transaction-scan.ts'
 
-/** The state of a layer, such as a table, within one attempt of a transaction. */
-export interface Extension {
-  /**
-   * Called after a condition has failed. Reloads what the layer's own conditions were made from,
-   * and returns names for those versions. The transaction runs again if one of them is new.
-   */
-  refresh?(options: CallOptions): Promise<readonly string[]>
-}
+export type Outcome<R> = { readonly result: R } | { readonly error: unknown }
 
 const NO_EXTENSIONS: readonly Extension[] = []
 
@@ -62,36 +52,79 @@ export function attemptOf(tx: unknown): Attempt {
   throw invalid('the first argument must be the "tx" that kv.transaction passes to its callback')
 }
 
-export class Attempt {
+export function failedCheck(key: Uint8Array, record: ReadRecord | undefined): ConflictError {
+  const name = utf8Text(key)
+  const subject = name === undefined ? 'a binary key' : JSON.stringify(name)
+  const problem = `the check of ${subject} failed, so the transaction wrote nothing`
+  return new ConflictError(record?.revision ?? 0, undefined, problem)
+}
+
+/** Where an attempt reads: from the cluster, or if it is nested, from the attempt around it. */
+export interface AttemptSource {
+  readonly context: CallContext
+  readonly signal: AbortSignal
+  read(keys: readonly Uint8Array[], work: CallbackWork): Promise<readonly Stored[]>
+  scan(query: StreamQuery, spans: readonly GroupSpan[]): AsyncGenerator<StreamEntry>
+}
+
+type Stored = ReadRecord | undefined
+
+/** One run of a transaction's callback. */
+export class Attempt implements RunningCallback {
   readonly number: number
   readonly work: CallbackWork
-  readonly #retryLoop: TransactionRetries
-  readonly #controller: AbortController
-  readonly #reads = new Map<string, Promise<ReadKey>>()
-  readonly #readSet = new Map<string, ReadKey>()
+  readonly #source: AttemptSource
   readonly #writes = new PendingWrites()
   readonly #fences = new Map<string, LockCheck>()
   readonly #conditions: KeyCondition[] = []
   readonly #scans: TransactionScan[] = []
+  #parent: Attempt | undefined
+  #callbackContext: CallbackContext | undefined
   #extensions: Map<unknown, Extension> | undefined
+  /** The last turn that a nested transaction has taken. Undefined until one has begun. */
+  #lastTurn: Promise<unknown> | undefined
   #scannedKeys = 0
   #isEnded = false
   #isRolledBack = false
 
-  constructor(retryLoop: TransactionRetries, controller: AbortController, number: number) {
-    this.#retryLoop = retryLoop
-    this.#controller = controller
+  constructor(source: AttemptSource, number: number) {
+    this.#source = source
     this.number = number
-    this.work = new CallbackWork(retryLoop.context)
+    this.work = new CallbackWork(source.context)
   }
 
-  /** A controller creates its signal on first use, which most transactions save. */
+  get context(): CallContext {
+    return this.#source.context
+  }
+
   get signal(): AbortSignal {
-    return this.#controller.signal
+    return this.#source.signal
   }
 
-  get readSet(): ReadSet {
-    return this.#readSet
+  /** Runs the callback, and waits for the work that it has started. Never rejects. */
+  async run<R>(callback: (attempt: Attempt) => Promise<R>): Promise<Outcome<R>> {
+    const context = new CallbackContext(this)
+    this.#callbackContext = context
+    let outcome: Outcome<R>
+    try {
+      outcome = { result: await context.run(callback, this) }
+    } catch (error) {
+      outcome = { error }
+    }
+    const finished = new Promise<void>((resolve) =>
+      this.work.finish(() => {
+        this.end()
+        context.end()
+        resolve()
+      })
+    )
+    // An error waits for no read. The attempt stays open for the code that awaits those reads.
+    if ('result' in outcome || this.work.isIdle) await finished
+    return 'error' in outcome ? outcome : (this.work.failure ?? outcome)
+  }
+
+  onUnhandled(error: unknown): void {
+    this.work.fail(error)
   }
 
   /** Locks that must be held at the commit. */
@@ -143,40 +176,56 @@ export class Attempt {
     return this.#writes
   }
 
-  get isEnded(): boolean {
-    return this.#isEnded
-  }
-
+  /** A callback that is still running stays in its context, so that its later calls fail. */
   end(): void {
     this.#isEnded = true
+    this.#callbackContext?.stopObserving()
   }
 
-  hasRead(key: Uint8Array): boolean {
-    return this.#reads.has(nameOfKey(key)) || this.#scans.some((scan) => scan.hasPassed(key))
+  /** Begins a transaction within this attempt. Throws `closed` once the callback has ended. */
+  nest(source: AttemptSource): Attempt {
+    this.#assertOpen()
+    this.#lastTurn ??= Promise.resolve()
+    const nested = new Attempt(source, this.number)
+    nested.#parent = this
+    return nested
   }
 
-  mayRead(key: Uint8Array): boolean {
-    return this.#reads.has(nameOfKey(key)) || this.#scans.some((scan) => scan.includes(key))
+  /** Calls `run` when all earlier calls have ended. */
+  inTurn<T>(run: () => Promise<T>): Promise<T> {
+    const turn = Promise.allSettled([this.#lastTurn]).then(run)
+    this.#lastTurn = turn
+    return turn
+  }
+
+  /** Takes over the effects of a nested attempt. Throws not_a_number, and then takes none. */
+  adopt(nested: Attempt): void {
+    this.writes.append(nested.#writes)
+    for (const fence of nested.fences) this.require(fence)
   }
 
   /**
-   * Reads keys with the buffered writes applied. Each key is fetched only once, which is safe
-   * because the commit verifies that it has not changed.
+   * The attempt that gets the reads and writes of this one's `tx`. Inside a nested callback, they
+   * are the nested transaction's, which may drop or repeat them.
    */
-  async read(keys: readonly Uint8Array[]): Promise<readonly (ReadRecord | undefined)[]> {
-    this.#assertOpen()
-    const pendingValues = keys.map((key) => this.#writes.get(key))
-    const stored = keys.filter((_, i) => pendingValues[i]?.replacesStored !== true)
-    const unread = distinct(stored).filter((key) => !this.#reads.has(nameOfKey(key)))
-    this.#startReads(unread.filter((key) => !this.#readHandedOver(key)))
-    const reads = keys.map((key, i) => {
-      return pendingValues[i]?.replacesStored === true ? undefined : this.#reads.get(nameOfKey(key))
-    })
+  get current(): Attempt {
+    if (this.#lastTurn === undefined) return this
+    const innermost = enclosingCallback(this.context) as Attempt | undefined
+    for (let each = innermost; each !== undefined; each = each.#parent)
+      if (each === this) return innermost as Attempt
+    return this
+  }
+
+  /** Reads keys with the buffered writes applied. */
+  async read(keys: readonly Uint8Array[]): Promise<readonly Stored[]> {
+    const { writes } = this
+    const pendingValues = keys.map((key) => writes.get(key))
+    const needed = keys.filter((_, i) => pendingValues[i]?.replacesStored !== true)
     try {
-      const seen = await Promise.all(reads)
-      return seen.map((read, i) => {
-        const pendingValue = pendingValues[i]
-        return pendingValue === undefined ? read?.record : pendingValue.applyTo(read?.record)
+      const stored = (await this.#source.read(needed, this.work)).values()
+      return pendingValues.map((pending) => {
+        const record = pending?.replacesStored ? undefined : stored.next().value
+        return pending === undefined ? record : pending.applyTo(record)
       })
     } catch (error) {
       throw withCallers(error)
@@ -189,31 +238,21 @@ export class Attempt {
   ): AsyncIterableIterator<Entry<T> | KeyEntry> {
     checkTxOptions('tx.scan', options, SCAN_OPTIONS)
     const { limit, reverse, keysOnly } = checkScan(options)
-    const target = scanTarget(namespace, options, partitionCount(this.#retryLoop.context))
+    const target = scanTarget(namespace, options, partitionCount(this.context))
     const query = { ...target, limit, reverse, keysOnly, consistency: 'strong' } as const
     return this.scanStored(query, scanDecoder<V, T>(namespace, keysOnly))
   }
 
   scanStored<E>(query: StreamQuery, decode: (entry: StreamEntry) => E): AsyncGenerator<E> {
-    const {
-      context,
-      options: { timeoutMs }
-    } = this.#retryLoop
-    const scan = new TransactionScan(query, this.writes, partitionCount(context))
+    const scan = new TransactionScan(query, this.writes, partitionCount(this.context))
     this.#scans.push(scan)
-    const { signal, work } = this
-    const loop = this.#retryLoop
-    const deadline = context.clock.monotonic() + this.#retryLoop.remainingMs
-    const coverRange = () =>
-      new Promise<void>((resolve) => this.#retryLoop.beforeScan(scan.spans, resolve))
-    async function* entriesOf(stored: StreamQuery): AsyncGenerator<StreamEntry> {
-      await coverRange()
-      const query = { ...stored, holder: loop.holder }
-      yield* iterateScan(context, query, { timeoutMs, deadline, signal, decode: (entry) => entry })
-    }
-    const read = (stored: StreamQuery) => work.iterate(entriesOf(stored))
+    const read = (stored: StreamQuery) => this.work.iterate(this.#source.scan(stored, scan.spans))
     const onAdvance = (keys: number): void => this.#countScanned(keys)
     return scan.entries({ read, onAdvance }, decode)
+  }
+
+  mayScan(key: Uint8Array): boolean {
+    return this.#scans.some((scan) => scan.includes(key))
   }
 
   scanChecks(): readonly WorkCheck[] {
@@ -226,40 +265,6 @@ export class Attempt {
     if (this.#scannedKeys <= SCANNED_KEYS_MAX) return
     const message = `the transaction scans more than the maximum of ${SCANNED_KEYS_MAX} keys`
     throw errorOf(failure('too_large', `${message}. Set a limit, or split the transaction`))
-  }
-
-  #readHandedOver(key: Uint8Array): boolean {
-    const read = this.#retryLoop.takeHandedOver(key)
-    if (read === undefined) return false
-    this.#record([read])
-    this.#reads.set(nameOfKey(key), Promise.resolve(read))
-    return true
-  }
-
-  #startReads(keys: readonly Uint8Array[]): void {
-    if (keys.length === 0) return
-    const all = new Promise<readonly ReadKey[]>((resolve, reject) => {
-      this.work.beginRead()
-      readAll(this.#retryLoop, { keys, consistency: 'strong' }, (read) => {
-        const error = read.ok ? undefined : this.#errorOf(read.failure)
-        if (read.ok) resolve(this.#record(read.keysRead))
-        else reject(error)
-        this.work.endRead(error)
-      })
-    })
-    for (const [i, key] of keys.entries()) {
-      const read = all.then((seen) => seen[i] as ReadKey)
-      this.#reads.set(nameOfKey(key), read)
-    }
-  }
-
-  #record(seen: readonly ReadKey[]): readonly ReadKey[] {
-    if (!this.#isEnded) for (const read of seen) this.#readSet.set(nameOfKey(read.key), read)
-    return seen
-  }
-
-  #errorOf(failed: Failure): unknown {
-    return this.signal.aborted ? this.signal.reason : errorOf(failed)
   }
 
   #assertOpen(): void {
@@ -309,7 +314,7 @@ export class TxView<V> implements Tx<V> {
   async getEntry<T extends V = V>(key: Key, ...more: unknown[]): Promise<Entry<T> | undefined> {
     refuseOptions('tx.getEntry', more)
     const decoder = this.#namespace.decoderFor(key)
-    const [record] = await this.#attempt.read([this.#namespace.fullKey(key)])
+    const [record] = await this.#attempt.current.read([this.#namespace.fullKey(key)])
     return decoder.entry<T>(record)
   }
 
@@ -320,7 +325,9 @@ export class TxView<V> implements Tx<V> {
     refuseOptions('tx.getMany', more)
     if (!Array.isArray(keys)) throw invalid('keys must be an array')
     const decoders = keys.map((key) => this.#namespace.decoderFor(key))
-    const records = await this.#attempt.read(keys.map((key) => this.#namespace.fullKey(key)))
+    const records = await this.#attempt.current.read(
+      keys.map((key) => this.#namespace.fullKey(key))
+    )
     return records.map((record, i) => decoders[i]?.entry<T>(record)?.value)
   }
 
@@ -329,23 +336,25 @@ export class TxView<V> implements Tx<V> {
   ): AsyncIterableIterator<Entry<T>>
   scan(options: TxScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   scan<T extends V = V>(options: TxScanOptions = {}): AsyncIterableIterator<Entry<T> | KeyEntry> {
-    return this.#attempt.scan<V, T>(this.#namespace, options)
+    return this.#attempt.current.scan<V, T>(this.#namespace, options)
   }
 
   put<T extends V>(key: Key, value: T, options?: ExpiryOptions): void {
     if (options !== undefined) checkTxOptions('tx.put', options, EXPIRY_OPTIONS)
     const bytes = checkValue(this.#namespace.codec, value)
-    this.#attempt.writes.put(this.#namespace.fullKey(key), bytes, checkExpiry(options))
+    this.#attempt.current.writes.put(this.#namespace.fullKey(key), bytes, checkExpiry(options))
   }
 
   delete(key: Key, ...more: unknown[]): void {
     refuseOptions('tx.delete', more)
-    this.#attempt.writes.delete(this.#namespace.fullKey(key))
+    this.#attempt.current.writes.delete(this.#namespace.fullKey(key))
   }
 
   increment(key: Key, by = 1, options: CounterOptions = {}): void {
     checkTxOptions('tx.increment', options, COUNTER_OPTIONS)
-    this.#attempt.writes.increment(checkIncrement(this.#namespace.fullKey(key), by, options))
+    this.#attempt.current.writes.increment(
+      checkIncrement(this.#namespace.fullKey(key), by, options)
+    )
   }
 
   check(condition: Check<V>): void {

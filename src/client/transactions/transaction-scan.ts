@@ -1,4 +1,5 @@
-import { compareBytes } from '../../base/protocol/bytes.ts'
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
+import { compareBytes, utf8 } from '../../base/protocol/bytes.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { type KeyRevision, rangeDigest } from '../../base/protocol/range-check.ts'
@@ -10,37 +11,41 @@ import type { ScanPrefix, StreamEntry, StreamQuery } from '../operations/scans/s
 import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
 import type { ScannedRange } from '../operations/transactions/range-verification.ts'
 import { groupOf } from '../routing/calls/transaction-plan.ts'
-import type { PendingValue, PendingWrites } from './pending-writes.ts'
+import type { PendingWrites } from './pending-writes.ts'
 
 /** A place in the order of a scan. */
 type Position = Pick<StreamEntry, 'prefix' | 'key'>
-
-interface OwnWrite extends Position {
-  readonly pending: PendingValue
-}
 
 /** A key that is stored, written by the transaction, or both. */
 interface MergedKey {
   readonly position: Position
   readonly stored?: StreamEntry
-  readonly pending?: PendingValue | undefined
 }
 
 interface ScanDeps {
   read(query: StreamQuery): AsyncIterable<StreamEntry>
   /** Called before the scan advances. Throws if the transaction may not read any further. */
-  onAdvance(storedKeys: number): void
+  onAdvance(keys: number): void
 }
 
+/** Stands for the values that `keysOnly` omits, so that an increment can be applied to them. */
+const ZERO = utf8('0')
+
 /**
- * One `tx.scan`. It applies the transaction's own writes, and records what the callback has seen.
+ * One `tx.scan`. It applies the transaction's own writes, also those that are made while it runs,
+ * and records what the callback has seen.
  */
 export class TransactionScan {
   readonly #query: StreamQuery
   readonly #prefixes: readonly ScanPrefix[]
+  /** The span under each prefix. */
+  readonly #fullSpans: readonly KeySpan[]
   readonly #partitions: number
-  /** The transaction's buffered writes that the scan has not reached yet, in reverse scan order. */
-  readonly #ownWrites: OwnWrite[] = []
+  readonly #writes: PendingWrites
+  /** The written keys that the scan has not reached yet, in reverse scan order. */
+  readonly #writtenAhead: Position[] = []
+  /** How much of the journal of `#writes` is reflected in `#writtenAhead`. */
+  #journalRead = 0
   readonly #seen = new Map<ScanPrefix | undefined, KeyRevision[]>()
   /**
    * Revision checks for the scanned keys that have a TTL or a lease. Unlike a range check, a
@@ -54,38 +59,22 @@ export class TransactionScan {
   constructor(query: StreamQuery, writes: PendingWrites, partitions: number) {
     this.#query = query
     this.#prefixes = query.prefixes ?? [{ bytes: new Uint8Array(0), groups: query.groups }]
+    this.#fullSpans = this.#prefixes.map(({ bytes }) => prefixedSpan(bytes, query.span))
     this.#partitions = partitions
-    const written = writes.all()
-    for (const prefix of this.#prefixes) {
-      this.#seen.set(prefix, [])
-      const span = prefixedSpan(prefix.bytes, query.span)
-      for (const { key } of written) {
-        const pending = isWithin(key, span) ? writes.get(key) : undefined
-        if (pending)
-          this.#ownWrites.push({ prefix, key: key.subarray(prefix.bytes.length), pending })
-      }
-    }
-    this.#ownWrites.sort((a, b) => this.#compare(b, a))
+    this.#writes = writes
+    for (const prefix of this.#prefixes) this.#seen.set(prefix, [])
   }
 
   /** All that the scan may read, however far it gets. */
   get spans(): readonly GroupSpan[] {
-    return this.#prefixes.flatMap(({ bytes, groups }) => {
-      const { start, end } = prefixedSpan(bytes, this.#query.span)
+    return this.#prefixes.flatMap(({ groups }, i) => {
+      const { start, end } = this.#fullSpans[i] as KeySpan
       return groups.map((group) => ({ group, start, end }))
     })
   }
 
   includes(key: Uint8Array): boolean {
-    return this.#prefixes.some(({ bytes }) => isWithin(key, prefixedSpan(bytes, this.#query.span)))
-  }
-
-  /** Whether `key` is in the part of the range that the callback has seen. */
-  hasPassed(key: Uint8Array): boolean {
-    return this.#prefixes.some((prefix) => {
-      const covered = this.#coveredSpan(prefix)
-      return covered !== undefined && isWithin(key, prefixedSpan(prefix.bytes, covered))
-    })
+    return this.#prefixOf(key) !== undefined
   }
 
   async *entries<E>(
@@ -93,27 +82,16 @@ export class TransactionScan {
     decode: (entry: StreamEntry) => E
   ): AsyncGenerator<E, undefined> {
     const { limit, keysOnly } = this.#query
-    const own = this.#ownWrites
     onAdvance(0)
-    const source = read({
-      ...this.#query,
-      prefixes: this.#prefixes,
-      marksLeases: true,
-      onRead: (groups) => {
-        for (const { group, applied } of groups)
-          this.#readAt.set(group, Math.min(applied, this.#readAt.get(group) ?? applied))
-      },
-      // Read one extra key per pending write, since each can hide a stored key. Also read the
-      // values if a pending increment needs one.
-      limit: limit === undefined ? undefined : limit + own.length,
-      keysOnly: keysOnly && own.every(({ pending }) => pending.replacesStored)
-    })
     let count = 0
-    for await (const { position, stored, pending } of this.#merge(source)) {
-      onAdvance(stored === undefined ? 0 : 1)
+    for await (const { position, stored } of this.#merge(this.#stored(read))) {
+      onAdvance(1)
       this.#reached = position
       if (stored !== undefined) this.#record(stored)
-      const record = pending === undefined ? stored : pending.applyTo(stored)
+      const pending = this.#writes.size > 0 ? this.#writes.get(fullKeyOf(position)) : undefined
+      const record = pending
+        ? pending.applyTo(stored && keysOnly ? { ...stored, value: ZERO } : stored)
+        : stored
       if (record === undefined) continue
       yield decode({ ...record, key: position.key, prefix: position.prefix })
       if (++count === limit) return
@@ -127,17 +105,70 @@ export class TransactionScan {
     return [...this.#expiring, ...this.#prefixes.flatMap((prefix) => this.#rangeChecks(prefix))]
   }
 
-  async *#merge(source: AsyncIterable<StreamEntry>): AsyncGenerator<MergedKey> {
-    const own = this.#ownWrites
-    for await (const stored of source) {
-      let write = own.at(-1)
-      for (; write !== undefined && this.#compare(write, stored) < 0; write = own.at(-1)) {
-        yield { position: write, pending: own.pop()?.pending }
-      }
-      const isWritten = write !== undefined && this.#compare(write, stored) === 0
-      yield { position: stored, stored, pending: isWritten ? own.pop()?.pending : undefined }
+  /** With a limit, reads on if the callback has deleted so many keys ahead that more are needed. */
+  async *#stored(read: ScanDeps['read']): AsyncGenerator<StreamEntry> {
+    const { limit: wanted, span, reverse } = this.#query
+    const onRead: StreamQuery['onRead'] = (groups) => {
+      for (const { group, applied } of groups)
+        this.#readAt.set(group, Math.min(applied, this.#readAt.get(group) ?? applied))
     }
-    for (const write of own.reverse()) yield { position: write, pending: write.pending }
+    const query = { ...this.#query, prefixes: this.#prefixes, marksLeases: true, onRead }
+    for (let last: Position | undefined; ;) {
+      this.#readJournal()
+      // Each written key can hide a stored one. A later read repeats the last key of each prefix.
+      const spare = this.#writtenAhead.length + (last ? this.#prefixes.length : 0)
+      const limit = wanted === undefined ? undefined : wanted + spare
+      const rest = last && (reverse ? { end: keyAfter(last.key) } : { start: last.key })
+      let count = 0
+      for await (const entry of read({ ...query, span: { ...span, ...rest }, limit })) {
+        count++
+        if (rest && last && this.#compare(entry, last) <= 0) continue
+        last = entry
+        yield entry
+      }
+      if (count !== limit) return
+    }
+  }
+
+  async *#merge(source: AsyncIterable<StreamEntry>): AsyncGenerator<MergedKey> {
+    for await (const stored of source) {
+      for (const position of this.#writtenBefore(stored)) yield { position }
+      yield { position: stored, stored }
+    }
+    for (const position of this.#writtenBefore(undefined)) yield { position }
+  }
+
+  /** Takes the written keys up to `stored`, and yields all but `stored` itself. */
+  *#writtenBefore(stored: Position | undefined): Generator<Position> {
+    for (;;) {
+      this.#readJournal()
+      const written = this.#writtenAhead.at(-1)
+      const order = written && stored ? this.#compare(written, stored) : -1
+      if (written === undefined || order > 0) return
+      this.#writtenAhead.pop()
+      if (order < 0) yield written
+    }
+  }
+
+  #readJournal(): void {
+    const { journal } = this.#writes
+    for (; this.#journalRead < journal.length; this.#journalRead++) {
+      const key = journal[this.#journalRead] as Uint8Array
+      const prefix = this.#prefixOf(key)
+      if (prefix !== undefined) this.#noteWrite({ prefix, key: key.subarray(prefix.bytes.length) })
+    }
+  }
+
+  #noteWrite(written: Position): void {
+    const ahead = this.#writtenAhead
+    if (typeof this.#reached === 'object' && this.#compare(written, this.#reached) <= 0) return
+    const index = indexOfFirst(ahead, (other) => this.#compare(other, written) <= 0)
+    const other = ahead[index]
+    if (other === undefined || this.#compare(other, written) < 0) ahead.splice(index, 0, written)
+  }
+
+  #prefixOf(key: Uint8Array): ScanPrefix | undefined {
+    return this.#prefixes.find((_, i) => isWithin(key, this.#fullSpans[i] as KeySpan))
   }
 
   #record(entry: StreamEntry): void {

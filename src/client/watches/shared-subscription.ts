@@ -5,6 +5,7 @@ import type { LiveState, Subscribable } from '../api/live-api.ts'
 import { LOGGED_OUT } from '../auth/token-refresh.ts'
 import type { ClientLinks } from '../calls/internals.ts'
 import { hasCode, isTemporary } from '../calls/promises.ts'
+import { outsideTransactions } from '../operations/callback-context.ts'
 import { POLL_TIMES } from '../operations/watches/watch-polls.ts'
 import { type BackOffPolicy, backOff } from '../routing/calls/retry.ts'
 import { type ConnectionMonitor, type MonitoredClient, monitorOf } from './connection-monitor.ts'
@@ -138,8 +139,10 @@ class SharedSubscription<T> {
     const show: Show<T> = (origin, read) => {
       if (!signal.aborted) this.#show(origin, read)
     }
-    this.#source.follow(signal, show).catch((error) => {
-      if (!signal.aborted) this.#onFailure(error)
+    outsideTransactions(() => {
+      this.#source.follow(signal, show).catch((error) => {
+        if (!signal.aborted) this.#onFailure(error)
+      })
     })
   }
 

@@ -1,5 +1,6 @@
 import { errorCode } from '../../base/platform/errors.ts'
 import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import { bookmarkOf, decode, encode, MESSAGES } from './layout.ts'
 import type { Store } from './store.ts'
 
@@ -113,7 +114,9 @@ export class MessageLog {
     const { kv, options } = this.#store
     const key = this.#ownPrefix + this.#sequence++
     const ttl = this.#retentionMs
-    const put = kv.put(key, encode(messages), { ...options, retryOverloaded: true, ttl })
+    const put = outsideTransactions(() =>
+      kv.put(key, encode(messages), { ...options, retryOverloaded: true, ttl })
+    )
     stored.resolve(put.then(({ revision }) => revision))
     exempt?.stored.resolve(
       stored.promise.catch((error) => {
@@ -127,7 +130,7 @@ export class MessageLog {
   /** Resolves with the revision. */
   async #putOnLowDisk(put: { put: string; value: Uint8Array; ttl?: number }): Promise<number> {
     const { kv, lowDiskOptions } = this.#store
-    const [{ revision }] = await kv.batch([put], lowDiskOptions)
+    const [{ revision }] = await outsideTransactions(() => kv.batch([put], lowDiskOptions))
     return revision
   }
 

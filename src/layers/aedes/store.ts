@@ -6,6 +6,7 @@ import type { Entry, KeyEntry } from '../../client/api/key-api.ts'
 import { checkInteger } from '../../client/calls/arguments.ts'
 import { bytes } from '../../client/codecs/codecs.ts'
 import { checkPrefix, claimPrefix } from '../../client/keys/claim-prefix.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import type { StoreOptions } from './api.ts'
 import { checkSize, LAYOUT, PREFIX_BYTES_MAX } from './layout.ts'
 
@@ -56,7 +57,7 @@ export class Store {
   }
 
   claim(): Promise<void> {
-    return claimPrefix(this.#root, this.prefix, LAYOUT, this.options)
+    return outsideTransactions(() => claimPrefix(this.#root, this.prefix, LAYOUT, this.options))
   }
 
   uniqueId(): string {
@@ -64,16 +65,20 @@ export class Store {
   }
 
   get(key: string): Promise<Entry<Uint8Array> | undefined> {
-    return this.kv.getEntry(key, { ...this.options, retryOverloaded: true, consistency: 'strong' })
+    const options = { ...this.options, retryOverloaded: true, consistency: 'strong' } as const
+    return outsideTransactions(() => this.kv.getEntry(key, options))
   }
 
   scan(prefix: string): AsyncIterable<Entry<Uint8Array>> {
-    return this.kv.scan({ ...this.options, consistency: 'strong', prefix })
+    return outsideTransactions(() =>
+      this.kv.scan({ ...this.options, consistency: 'strong', prefix })
+    )
   }
 
   async keys(prefix: string): Promise<Pick<KeyEntry, 'key' | 'revision'>[]> {
     const keys: Pick<KeyEntry, 'key' | 'revision'>[] = []
-    const scan = this.kv.scan({ ...this.options, consistency: 'strong', prefix, keysOnly: true })
+    const options = { ...this.options, consistency: 'strong', prefix, keysOnly: true } as const
+    const scan = outsideTransactions(() => this.kv.scan(options))
     for await (const { key, revision } of scan) keys.push({ key, revision })
     return keys
   }
@@ -130,7 +135,7 @@ export class Store {
       const checks = [...new Set(left.flatMap((write) => write.checks))]
       const ops = left.flatMap((write) => write.ops)
       const options = left.some(({ addsData }) => addsData) ? this.options : this.lowDiskOptions
-      const result = await this.kv.txn({ if: checks, ops }, options)
+      const result = await outsideTransactions(() => this.kv.txn({ if: checks, ops }, options))
       if (result.committed) break
       for (const index of result.failed) failed.add(checks[index])
     }

@@ -4,6 +4,7 @@ import { checkFlag, checkNames, checkSignal } from '../../client/calls/arguments
 import { internalsOf } from '../../client/calls/internals.ts'
 import { followsAbort, hasCode } from '../../client/calls/promises.ts'
 import { awaitMap } from '../../client/keys/scan.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import type { CopyOptions } from './api.ts'
 import { Copier } from './copier.ts'
 import { Endpoint } from './endpoint.ts'
@@ -46,7 +47,8 @@ export async function copy<V, W>(
   for (const { watches } of clients) watches.add(watch)
   try {
     for (const end of ends) await awaitCluster(end, onProgress, source.runtime)
-    await new Copier(...ends, { keep, once, onProgress, runtime: source.runtime }).run()
+    const copier = new Copier(...ends, { keep, once, onProgress, runtime: source.runtime })
+    await outsideTransactions(() => copier.run())
   } catch (error) {
     if (!signal.aborted || !followsAbort(error, signal)) throw error
     if (!once) return

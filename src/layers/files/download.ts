@@ -1,4 +1,5 @@
 import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import { dataOf, isIntact } from './chunks.ts'
 import { CHUNK_BYTES, type Content, chunkKey, type Extent, leaseKey } from './layout.ts'
 import { bestEffort, type Store } from './store.ts'
@@ -55,9 +56,9 @@ export async function* download(
     if (beforeRead !== undefined) await beforeRead()
     if (runtime.monotonic() >= file.renewedAt + store.renewalMs) {
       file.renewedAt = runtime.monotonic()
-      await bestEffort(extendGrace(store, version))
+      await bestEffort(outsideTransactions(() => extendGrace(store, version)))
     }
-    const data = await readChunk(store, slice.key)
+    const data = await outsideTransactions(() => readChunk(store, slice.key))
     if (data === undefined) throw await unreadable(store, file.path, version, slice.key)
     return data.subarray(slice.start, slice.end)
   })

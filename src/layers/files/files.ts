@@ -7,9 +7,11 @@ import {
   checkSignal,
   checkTimeout
 } from '../../client/calls/arguments.ts'
-import { checkVersion } from '../../client/calls/internals.ts'
+import { refuseInTransaction } from '../../client/calls/enclosing.ts'
+import { checkVersion, internalsOf } from '../../client/calls/internals.ts'
 import { checkPrefix } from '../../client/keys/claim-prefix.ts'
 import { checkBoolean } from '../../client/keys/scan.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import type {
   FileCallOptions,
   Files,
@@ -49,14 +51,16 @@ export async function openFiles<V>(kv: KeyMesh<V>, options: FilesOptions = {}): 
   const graceMs = checkInteger(options.grace, 'grace', GRACE_MS_MIN, GRACE_MS_MAX)
   const timeout = checkTimeout(options.timeout) ?? REQUEST_TIMEOUT_MS
   const store = new Store(kv.namespace(''), new StoreState(prefix, graceMs), { timeout })
-  await store.withSignal(checkSignal(options.signal)).verify()
+  await outsideTransactions(() => store.withSignal(checkSignal(options.signal)).verify())
   return filesOf(store)
 }
 
 function filesOf(base: Store): Files {
+  const { context } = internalsOf(base.records, 'openFiles')
   return {
     write: (name, content, options = {}) =>
       withContent(content, async (read) => {
+        refuseInTransaction(context, 'files.write')
         const store = storeFor(base, options, ['type', 'metadata', 'ifMatch', 'ifNoneMatch'])
         const path = checkNewPath(name)
         const type = options.type ?? (content instanceof Blob ? content.type : undefined)
@@ -70,6 +74,7 @@ function filesOf(base: Store): Files {
       return record && storedFile(base, path, record)
     },
     delete: async (name, options = {}) => {
+      refuseInTransaction(context, 'files.delete')
       const store = storeFor(base, options, ['ifMatch', 'immediate'])
       const target = { path: checkPath(name), condition: conditionOf(options) }
       const remove = checkBoolean(options.immediate, 'immediate') ? deleteImmediately : deleteFile
@@ -77,6 +82,7 @@ function filesOf(base: Store): Files {
     },
     list: (folder = '', options = {}) => list(base, folder, options),
     collect: async (options = {}) => {
+      refuseInTransaction(context, 'files.collect')
       const store = storeFor(base, options, ['immediate'])
       return { chunks: await collect(store, checkBoolean(options.immediate, 'immediate')) }
     }

@@ -3,6 +3,7 @@ import { losslessText } from '../../base/protocol/lossless-text.ts'
 import type { JOB_KEYS } from '../../base/protocol/queue.ts'
 import type { Check, Lock, Op, Tx } from '../../client/api/api.ts'
 import type { Entry } from '../../client/api/key-api.ts'
+import { refuseInTransaction } from '../../client/calls/enclosing.ts'
 import { isTemporary } from '../../client/calls/promises.ts'
 import { attemptOf, TxView } from '../../client/transactions/transaction-attempt.ts'
 import { stackOf, summaryOf } from './failures.ts'
@@ -135,6 +136,8 @@ export class Claim<T, V> {
   async complete<R>(
     run: (tx: Tx<V>) => Promise<R> | R
   ): Promise<{ result: R; isRolledBack: boolean }> {
+    // The worker must know whether the job has ended, which only its own commit can tell.
+    refuseInTransaction(this.#store.client.context, 'job.complete')
     const complete = async (tx: Tx<V>) => {
       const own = TxView.rebase(tx, this.#store.namespace)
       for (const check of this.#checks) own.check(check)

@@ -5,6 +5,7 @@ import type { CallOptions } from '../../client/api/key-api.ts'
 import { checkNames } from '../../client/calls/arguments.ts'
 import { checkVersion } from '../../client/calls/internals.ts'
 import { traceCalls } from '../../client/calls/tracing.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import { isTx } from '../../client/transactions/transaction-attempt.ts'
 import { refuseOptions } from '../../client/transactions/transaction-options.ts'
 import type {
@@ -88,7 +89,7 @@ class JobQueue<T, V> implements Queue<T, V> {
   }
 
   async work(options: WorkOptions, handler: (job: Job<T, V>) => unknown): Promise<void> {
-    await new Worker(this.#store, options, handler).run()
+    await outsideTransactions(() => new Worker(this.#store, options, handler).run())
   }
 
   async counts(options: CallOptions = {}): Promise<JobCounts> {

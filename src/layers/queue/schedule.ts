@@ -5,6 +5,7 @@ import { JOB_KEYS } from '../../base/protocol/queue.ts'
 import type { Tx } from '../../client/api/api.ts'
 import { checkNames, checkSignal, describeArgument } from '../../client/calls/arguments.ts'
 import { hasCode, isTemporary } from '../../client/calls/promises.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import type { Queue, ScheduleOptions } from './api.ts'
 import { CronTimes } from './cron-times.ts'
 import { ErrorReporter } from './error-reporter.ts'
@@ -59,7 +60,8 @@ export async function schedule<T, V>(
   options: ScheduleOptions,
   valueAt: (time: number) => NoInfer<T> | Promise<NoInfer<T>>
 ): Promise<void> {
-  await new Scheduler(storeOf(jobs, 'schedule()'), options, valueAt).run()
+  const scheduler = new Scheduler(storeOf(jobs, 'schedule()'), options, valueAt)
+  await outsideTransactions(() => scheduler.run())
 }
 
 /**
@@ -151,7 +153,7 @@ class Scheduler<T, V> {
       : { ...stored, next: time }
     if (isDue) {
       const newId = () => newJobId({ ...this.#store.kv.runtime, now: () => time }, 0, 0)
-      const value = await this.#valueAt(time)
+      const value = await outsideTransactions(() => this.#valueAt(time))
       await prepareJob(this.#store, value, { key: this.#options.key }, { newId })(tx)
     }
     if (isDue || progress.next !== stored.next)

@@ -2,7 +2,8 @@ import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { checkNames } from '../../client/calls/arguments.ts'
-import { checkVersion } from '../../client/calls/internals.ts'
+import { refuseInTransaction } from '../../client/calls/enclosing.ts'
+import { checkVersion, internalsOf } from '../../client/calls/internals.ts'
 import { bytes } from '../../client/codecs/codecs.ts'
 import { isClaimed } from '../../client/keys/claim-prefix.ts'
 import type { OpenOptions } from './api.ts'
@@ -38,6 +39,7 @@ export async function dropTable<V>(
   }
   checkVersion(kv, 'client')
   checkNames(options, ['prefix', 'signal', 'timeout'])
+  refuseInTransaction(internalsOf(kv, 'dropTable()').context, 'dropTable')
   const { prefix = PREFIX_DEFAULT, ...call } = options
   if (!(await isClaimed(kv, prefix, LAYOUT, call))) return false
   return await dropStoredTable(kv.namespace(prefix, { codec: bytes }), name, call)

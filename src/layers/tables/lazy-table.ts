@@ -1,6 +1,7 @@
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { INTERNALS, internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'
+import { enclosingAttempt } from '../../client/transactions/joined-calls.ts'
 import type { Table, TableTypes } from './api.ts'
 import { copyArgument, copyQuery } from './argument-copy.ts'
 import { grantMissingTable } from './grant.ts'
@@ -22,7 +23,13 @@ export function lazyTable(
   opener: TableOpener,
   opening?: Opening
 ): Table<TableTypes> & Pick<TableClient, typeof INTERNALS> {
-  const withTable = accessTo(opener, opening)
+  const client = internalsOf(opener.store, 'openTables()')
+  const access = accessTo(opener, opening)
+  // An enclosing transaction must not commit while the call waits for its table.
+  const withTable: WithTable = (options, call) => {
+    const result = access(options, call)
+    return enclosingAttempt(client.context)?.work.waitFor(result) ?? result
+  }
   const whenCreated = async (options: CallOptions) => {
     await opening?.wait(options)
     return await opener.whenCreated(options)
@@ -34,7 +41,7 @@ export function lazyTable(
       return await withTable(options, (table) => method(table).call(table, own, options))
     }
   return {
-    [INTERNALS]: internalsOf(opener.store, 'openTables()'),
+    [INTERNALS]: client,
     get: forward((table) => table.get),
     find: forward((table) => table.find),
     count: forward((table) => table.count),

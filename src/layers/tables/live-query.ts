@@ -1,6 +1,7 @@
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { checkFlag, checkNames } from '../../client/calls/arguments.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import type { LiveOptions, LiveResults } from './api.ts'
 import { IndexDroppedError } from './errors.ts'
 import type { Match } from './executor.ts'
@@ -45,7 +46,7 @@ export class LiveQuery implements LiveResults<Row> {
   }
 
   next(): Promise<IteratorResult<Row[]>> {
-    return this.#results.next()
+    return outsideTransactions(() => this.#results.next())
   }
 
   return(): Promise<IteratorResult<Row[]>> {

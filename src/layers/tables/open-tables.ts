@@ -7,6 +7,7 @@ import { checkVersion, internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { bytes } from '../../client/codecs/codecs.ts'
 import { checkMarker, claimPrefix, isClaimed } from '../../client/keys/claim-prefix.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import type { Definitions, OpenOptions, Tables } from './api.ts'
 import { checkSections, LAYOUT, PREFIX_DEFAULT } from './catalogue.ts'
 import { checkDefinition } from './definition.ts'
@@ -32,7 +33,7 @@ export async function openTables<D extends Definitions, V = unknown>(
   options: OpenOptions = {}
 ): Promise<Tables<D, V>> {
   const openers = openersOf(kv, definitions, options)
-  await openAll(kv, openers, options)
+  await outsideTransactions(() => openAll(kv, openers, options))
   return tablesOf(kv, openers)
 }
 

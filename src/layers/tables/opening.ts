@@ -4,6 +4,7 @@ import { checkSignal, checkTimeout } from '../../client/calls/arguments.ts'
 import type { ClientInternals } from '../../client/calls/internals.ts'
 import { isTemporary } from '../../client/calls/promises.ts'
 import { awaitMap } from '../../client/keys/scan.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 
 type Client = Pick<ClientInternals<unknown>, 'context' | 'timeoutMs'>
 
@@ -50,7 +51,7 @@ export class Opening {
       timeoutMs === undefined ? undefined : this.#client.context.timers.after(timeoutMs, expire)
     signal?.addEventListener('abort', abort)
     try {
-      this.#attempt ??= this.#run()
+      this.#attempt ??= outsideTransactions(() => this.#run())
       await Promise.race([promise, this.#attempt])
     } finally {
       stopTimer?.()

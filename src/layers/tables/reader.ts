@@ -1,6 +1,7 @@
 import type { Tx } from '../../client/api/api.ts'
 import type { CallOptions, Entry, Key, KeyEntry } from '../../client/api/key-api.ts'
 import { checkOptions } from '../../client/calls/arguments.ts'
+import { isInTransaction } from '../../client/calls/enclosing.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
 import { readEntries } from './batched-reads.ts'
 import type { Store } from './catalogue.ts'
@@ -44,10 +45,15 @@ export const callOf = ({ signal, timeout }: CallOptions = {}): CallOptions => ({
 
 export function readerOf(store: Store, options: CallOptions): QueryReader {
   const strong = { ...options, consistency: 'strong' } as const
+  const client = internalsOf(store, 'openTables()')
+  const getEntry = (key: Key) => store.getEntry(key, strong)
   return {
-    batchRowsMax: BATCH_ROWS.max,
-    getEntry: (key) => store.getEntry(key, strong),
-    getEntries: (keys) => readEntries(internalsOf(store, 'openTables()'), keys, options),
+    batchRowsMax: isInTransaction(client.context) ? BATCH_ROWS.min : BATCH_ROWS.max,
+    getEntry,
+    async *getEntries(keys) {
+      if (isInTransaction(client.context)) yield await Promise.all(keys.map(getEntry))
+      else yield* readEntries(client, keys, options)
+    },
     scan: (range) => store.scan({ ...range, ...strong }),
     scanKeys: (range) => store.scan({ ...range, ...strong, keysOnly: true })
   }

@@ -4,6 +4,7 @@ import { LONG_HOLD_MS, SHORT_HOLD_MS } from '../../base/protocol/watch.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import { fixedValues, planWith, wholeOf } from './planner.ts'
 import { Publisher } from './publisher.ts'
@@ -51,7 +52,7 @@ export class RowFeeds {
    */
   async reopen(options: CallOptions): Promise<RowFeeds> {
     const { store, name, descriptor } = this.open.table
-    const table = await StoredTable.open(store, name, options)
+    const table = await outsideTransactions(() => StoredTable.open(store, name, options))
     const known = this.latest.open.table
     // A restore to an earlier moment brings back the same keys.
     known.isDropped = !hasSameTags(table.descriptor, known.descriptor)

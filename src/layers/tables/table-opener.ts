@@ -3,6 +3,7 @@ import type { CallOptions } from '../../client/api/key-api.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { refuseInCopy } from '../../client/keys/copy-cursors.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import {
   checkCompatible,
   type Descriptor,
@@ -56,7 +57,9 @@ export class TableOpener {
     if (this.#feeds !== undefined) return this.#feeds
     const { name, definition } = this
     const initial = this.mode === 'create' ? () => this.#newDescriptor(options) : undefined
-    const table = await StoredTable.open(this.store, name, options, initial)
+    const table = await outsideTransactions(() =>
+      StoredTable.open(this.store, name, options, initial)
+    )
     checkCompatible(name, table.descriptor, definition)
     const { namespace } = internalsOf(this.store, 'openTables()')
     const schema = new RowSchema(name, definition)

@@ -1,6 +1,7 @@
 import type { ReadOptions } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { checkOptions } from '../../client/calls/arguments.ts'
+import { isInTransaction, refuseInTransaction } from '../../client/calls/enclosing.ts'
 import { type ClientInternals, INTERNALS, internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import type { Grant, LiveOptions, Page, Table, TableTypes } from './api.ts'
@@ -103,10 +104,12 @@ export class TableClient implements Table<TableTypes> {
   }
 
   async migrate(options?: CallOptions): Promise<void> {
+    refuseInTransaction(this[INTERNALS].context, 'migrate')
     await migrateUnlessCopied(this.#open.table, this.#definition, checkCall(options))
   }
 
   async dropIndex(name: string, options?: CallOptions): Promise<boolean> {
+    refuseInTransaction(this[INTERNALS].context, 'dropIndex')
     return await dropIndex(this.#open.table, name, checkCall(options))
   }
 
@@ -136,7 +139,8 @@ export class TableClient implements Table<TableTypes> {
     const { table, schema } = this.#open
     const row = await schema.validate(input)
     const needsOldRow = mode.replaces && table.descriptor.indexes.some(isMaintained)
-    if (!needsOldRow && (await writeBlindly(table, row, mode, options))) return row
+    const isBlind = !needsOldRow && !isInTransaction(this[INTERNALS].context)
+    if (isBlind && (await writeBlindly(table, row, mode, options))) return row
     return await this.#transact((tx) => tx.put(row, mode), options)
   }
 

@@ -2,6 +2,7 @@ import { equalBytes } from '../../base/protocol/bytes.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
 import type { Check, Tx } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
+import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import { type Descriptor, type Index, isMaintained } from './catalogue.ts'
 import { DuplicateError } from './errors.ts'
 import { type Address, EMPTY, type IndexKeys } from './layout.ts'
@@ -117,6 +118,6 @@ async function refuse(
   if (table.maintains(index)) throw error
   // The index was dropped. Raise the shard's version before writing, so that queries stop using the
   // index; they would miss this row, which gets no entry.
-  await table.raiseShards([address.shard], { signal: tx.signal })
+  await outsideTransactions(() => table.raiseShards([address.shard], { signal: tx.signal }))
   return []
 }

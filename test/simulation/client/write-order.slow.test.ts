@@ -184,7 +184,7 @@ test.each([
       const transaction = kv.transaction(async (tx) => {
         const count = (await tx.get<number>('count')) ?? 0
         await runtime.sleep(5)
-        await write(kv)
+        await kv.outsideTransaction<Promise<unknown>>(() => write(kv))
         tx.put('count', count + 1)
       })
       calls.push(transaction, kv.batch([{ increment: 'count' }, { put: 'audit', value: 0 }]))
@@ -199,9 +199,11 @@ test.each([
 test('the writes of one callback keep their order', async () => {
   await runProgram('callback', ONE_LOG, async ({ clients: [kv] }) => {
     const keys = upTo(20).map((i) => `draft/${i}`)
-    await kv.transaction(() =>
-      Promise.all(keys.flatMap((key) => [kv.put(key, LARGE), kv.batch([{ delete: key }])]))
-    )
+    const write = (key: string) => [
+      kv.outsideTransaction(() => kv.put(key, LARGE)),
+      kv.outsideTransaction(() => kv.batch([{ delete: key }]))
+    ]
+    await kv.transaction(() => Promise.all(keys.flatMap(write)))
     expect(await kv.count({ prefix: 'draft/' })).toBe(0)
   })
 })

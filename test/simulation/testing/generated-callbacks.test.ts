@@ -18,6 +18,11 @@ interface Step {
     | 'get'
     | 'getMany'
     | 'scan'
+    | 'viewGet'
+    | 'viewScan'
+    | 'scanAndWrite'
+    | 'nest'
+    | 'nestTwo'
     | 'put'
     | 'delete'
     | 'unused'
@@ -25,6 +30,8 @@ interface Step {
     | 'throw'
     | 'return'
   readonly at: number
+  /** The steps of a nested transaction. */
+  readonly inner?: readonly Step[]
 }
 
 /** The tasks of one callback use different prefixes, so their order does not matter. */
@@ -44,7 +51,11 @@ type Answer = { readonly returned: Seen } | { readonly threw: Seen }
 interface Store {
   get(key: string): Promise<number | undefined>
   getMany(keys: readonly string[]): Promise<Seen>
-  scan(options: { prefix: string }): AsyncIterable<{ readonly value: number }>
+  scan(options: { prefix: string }): AsyncIterable<{ readonly key: string; readonly value: number }>
+  /** The client's namespace, and not that of `tx`. */
+  view(prefix: string): Pick<Store, 'get' | 'scan'>
+  /** Runs nested transactions at once. They use only `keys`. */
+  nest<R>(keys: readonly string[], ...runs: ((tx: Store) => Promise<R>)[]): Promise<R[]>
   put(key: string, value: number): void
   delete(key: string): void
   pause(ms: number): Promise<void>
@@ -70,7 +81,23 @@ const stepsOf = (...types: Step['type'][]) =>
     minLength: 2,
     maxLength: 6
   })
-const COMMON = ['get', 'get', 'getMany', 'scan', 'put', 'put', 'put', 'delete', 'return'] as const
+const READS = ['get', 'get', 'getMany', 'scan', 'viewGet', 'viewScan'] as const
+const COMMON = [
+  ...READS,
+  'put',
+  'put',
+  'put',
+  'delete',
+  'scanAndWrite',
+  'nestTwo',
+  'return'
+] as const
+/** Puts a nested transaction, which may throw, among the steps. */
+const withNested = (outer: fc.Arbitrary<Step[]>, inner = stepsOf(...COMMON, 'throw', 'throw')) =>
+  fc
+    .tuple(outer, inner, fc.nat(3))
+    .map(([steps, own, at]) => steps.toSpliced(at, 0, { type: 'nest', at, inner: own }))
+const mainSteps = stepsOf(...COMMON, 'unused', 'pause', 'throw')
 /** Reads twice with a pause between, so that it often sees half of another transaction. */
 const doubtful = fc
   .tuple(stepsOf('get', 'scan', 'pause'), stepsOf('get', 'scan', 'pause'))
@@ -82,15 +109,28 @@ const doubtful = fc
   ])
 const callbacks = fc.record({
   prefixes: fc.shuffledSubarray(PREFIXES, { minLength: PREFIXES.length }),
-  main: fc.oneof(stepsOf(...COMMON, 'unused', 'pause', 'throw'), doubtful),
-  forgotten: fc.array(stepsOf(...COMMON), { maxLength: 2 }),
+  main: fc.oneof(
+    mainSteps,
+    doubtful,
+    withNested(mainSteps),
+    withNested(mainSteps, withNested(mainSteps))
+  ),
+  forgotten: fc.array(fc.oneof(stepsOf(...COMMON), withNested(stepsOf(...COMMON))), {
+    maxLength: 2
+  }),
   delayMs: fc.nat(10)
 })
 
-async function runTask(tx: Store, prefixes: readonly string[], steps: readonly Step[], id: number) {
+async function runTask(
+  tx: Store,
+  prefixes: readonly string[],
+  steps: readonly Step[],
+  id: number
+): Promise<Seen> {
   const keys = KEYS.filter((key) => prefixes.some((prefix) => key.startsWith(prefix)))
   const seen: (number | undefined)[] = []
-  for (const { type, at } of steps) {
+  for (const { type, at, inner = [] } of steps) {
+    const prefix = prefixes[at % prefixes.length] as string
     const key = keys[at % keys.length] as string
     const digest = seen.reduce<number>((sum, value) => (sum * 31 + (value ?? 7)) % 1_000_003, id)
     if (type === 'get') seen.push(await tx.get(key))
@@ -99,9 +139,24 @@ async function runTask(tx: Store, prefixes: readonly string[], steps: readonly S
     else if (type === 'pause') await tx.pause(5 * at)
     else if (type === 'put') tx.put(key, digest)
     else if (type === 'delete') tx.delete(key)
-    else if (type === 'scan') {
-      const prefix = prefixes[at % prefixes.length] as string
-      for await (const { value } of tx.scan({ prefix })) seen.push(value)
+    else if (type === 'viewGet') seen.push(await tx.view(key.slice(0, -1)).get(key.slice(-1)))
+    else if (type === 'scan' || type === 'viewScan') {
+      const entries = type === 'scan' ? tx.scan({ prefix }) : tx.view(prefix).scan({ prefix: '' })
+      for await (const { value } of entries) seen.push(value)
+    } else if (type === 'scanAndWrite') {
+      for await (const { key: reached, value } of tx.scan({ prefix })) {
+        seen.push(value)
+        tx.put(reached, value + 1)
+        if (digest % 4 === 0) tx.delete(`${prefix}1`)
+        else tx.put(`${prefix}1`, digest + value)
+      }
+    } else if (type === 'nest') {
+      const nested = tx.nest(keys, (own) => runTask(own, prefixes, inner, digest))
+      const answer = await answerOf(nested.then((all) => all.flat()))
+      seen.push(...('threw' in answer ? [-1, ...answer.threw] : answer.returned))
+    } else if (type === 'nestTwo') {
+      const add = async (own: Store) => own.put(key, ((await own.get(key)) ?? 0) + digest)
+      await tx.nest(keys, add, add)
     } else if (seen.length < 2 || digest % 3 === 0) continue
     else if (type === 'throw') throw new Refusal(seen)
     else break
@@ -124,24 +179,45 @@ const answerOf = (result: Promise<Seen>): Promise<Answer> =>
     }
   )
 
+function storeOfMap(state: Map<string, number>, base = ''): Store {
+  return {
+    get: (key) => Promise.resolve(state.get(base + key)),
+    getMany: (keys) => Promise.resolve(keys.map((key) => state.get(key))),
+    async *scan({ prefix }) {
+      for (const key of KEYS.filter((each) => each.startsWith(base + prefix))) {
+        const value = await Promise.resolve(state.get(key))
+        if (value !== undefined) yield { key, value }
+      }
+    },
+    view: (prefix) => storeOfMap(state, prefix),
+    async nest<R>(keys: readonly string[], ...runs: ((tx: Store) => Promise<R>)[]) {
+      const results: R[] = []
+      for (const run of runs) {
+        const own = new Map(state)
+        results.push(await run(storeOfMap(own)))
+        for (const key of keys)
+          own.has(key) ? state.set(key, own.get(key) as number) : state.delete(key)
+      }
+      return results
+    },
+    put: (key, value) => void state.set(key, value),
+    delete: (key) => void state.delete(key),
+    pause: () => Promise.resolve()
+  }
+}
+
+function storeOfTx(kv: KeyMesh, tx: Tx): Store {
+  return Object.assign(tx as Tx<number>, {
+    pause: (ms: number) => kv.runtime.sleep(ms),
+    view: (prefix: string) => kv.namespace<number>(prefix),
+    nest: <R>(_: readonly string[], ...runs: ((own: Store) => Promise<R>)[]) =>
+      Promise.all(runs.map((run) => kv.transaction((own) => run(storeOfTx(kv, own)))))
+  })
+}
+
 async function runAlone(before: State, callback: Callback): Promise<[Answer, State]> {
   const state = new Map(before)
-  const [main, others] = start(
-    {
-      get: (key) => Promise.resolve(state.get(key)),
-      getMany: (keys) => Promise.resolve(keys.map((key) => state.get(key))),
-      scan: ({ prefix }) =>
-        ReadableStream.from(
-          KEYS.filter((key) => key.startsWith(prefix) && state.has(key)).map((key) => ({
-            value: state.get(key) as number
-          }))
-        ),
-      put: (key, value) => void state.set(key, value),
-      delete: (key) => void state.delete(key),
-      pause: () => Promise.resolve()
-    },
-    callback
-  )
+  const [main, others] = start(storeOfMap(state), callback)
   const answer = await answerOf(main)
   await Promise.all(others)
   return [answer, 'threw' in answer ? before : state]
@@ -166,7 +242,7 @@ async function runRound(simulation: Simulation, round: readonly Callback[]) {
       await sleep(callback.delayMs)
       const kv = clients[i % clients.length] as KeyMesh
       const calledAt = monotonic()
-      const run = (tx: Tx) => start(Object.assign(tx as Tx<number>, { pause: sleep }), callback)[0]
+      const run = (tx: Tx) => start(storeOfTx(kv, tx), callback)[0]
       const answer = await answerOf(kv.transaction(run, { timeout: 120_000 }))
       return { callback, answer, calledAt, answeredAt: monotonic() }
     })

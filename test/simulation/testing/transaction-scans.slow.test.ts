@@ -83,6 +83,45 @@ test('scans match a model, and are repeated exactly if a write changes their res
   })
 })
 
+test('a scan sees what its own loop writes ahead of it, also in a nested transaction', async () => {
+  await simulate(SMALL, async ({ clients: [kv] }) => {
+    const random = seededRandom('loop')
+    const model = new Map<string, number>()
+    const loop = async (tx: Tx, query: Query, keysOnly: boolean): Promise<void> => {
+      const { limit = Infinity, ...range } = query
+      const order = expectedPairs(new Map(KEYS.map((key) => [key, 0])), range).map(([key]) => key)
+      const next = () => order.splice(0, order.findIndex((it) => model.has(String(it))) + 1).at(-1)
+      let count = 0
+      for await (const entry of tx.scan({ ...query, keysOnly: keysOnly as false })) {
+        expect(entry.key).toBe(next())
+        if (!keysOnly) expect(entry.value).toBe(model.get(entry.key))
+        count++
+        for (let i = random.below(12); i > 0; i--) await writeRandomly(tx, model, random)
+      }
+      if (count !== limit) expect(next()).toBeUndefined()
+    }
+    for (let round = 0; round < scaled(150, 3_000); round++) {
+      const [query, keysOnly] = [drawQuery(random), random.below(4) === 0]
+      await kv.transaction(async (tx) => {
+        expect(tx.attempt).toBe(1)
+        await writeRandomly(tx, model, random)
+        if (round % 2 === 0) await loop(tx, query, keysOnly)
+        else await kv.transaction((nested) => loop(nested, query, keysOnly))
+      })
+    }
+  })
+})
+
+test('a loop that keeps adding keys ahead of its scan ends at the limit', async () => {
+  await simulate(SMALL, async ({ clients: [kv] }) => {
+    const endless = kv.transaction(async (tx) => {
+      tx.put('100000', 0)
+      for await (const { key } of tx.scan()) tx.put(String(Number(key) + 1), 0)
+    })
+    await expect(endless).rejects.toMatchObject({ code: 'too_large' })
+  })
+})
+
 /** Each transaction stores the number of keys that it saw, so a phantom yields a duplicate. */
 async function takeNumbers(kv: KeyMesh, prefix: string, count: number): Promise<void> {
   for (let i = 0; i < count; i++) {

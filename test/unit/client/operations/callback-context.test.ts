@@ -2,19 +2,28 @@ import { spawnSync } from 'node:child_process'
 import process from 'node:process'
 import { expect, test } from 'vitest'
 
-const MODULE = new URL('../../../../src/client/transactions/callback-context.ts', import.meta.url)
+const MODULE = new URL('../../../../src/client/operations/callback-context.ts', import.meta.url)
 const PROGRAM = `
   const { CallbackContext } = await import('${MODULE}')
   const context = new CallbackContext({ onUnhandled: (error) => console.log(error.message) })
   context.run(() => void Promise.reject(new Error('seen')))
-  setImmediate(() => context.end())`
+  setImmediate(() => context.stopObserving())`
 
 test.each([
   ['', '--unhandled-rejections=warn', 0],
   ['--unhandled-rejections none', '--no-deprecation', 0],
-  ['--unhandled-rejections=warn', '--unhandled-rejections=throw', 1]
+  ['--unhandled-rejections=warn', '--unhandled-rejections=throw', 1],
+  ['', '--unhandled-rejections=strict', 1],
+  ['', '--unhandled-rejections=warn-with-error-code', 1],
+  ['--unhandled_rejections="none"', '--no-deprecation', 0]
 ])('a callback learns of a rejection with NODE_OPTIONS "%s" and %s', (NODE_OPTIONS, flag, code) => {
   const args = [flag, '--input-type=module', '--eval', PROGRAM]
   const run = spawnSync(process.execPath, args, { env: { NODE_OPTIONS }, encoding: 'utf8' })
   expect([run.stdout, run.status], run.stderr).toEqual(['seen\n', code])
+})
+
+test('the mode warn-with-error-code still prints the rejection', () => {
+  const args = ['--unhandled-rejections=warn-with-error-code', '--input-type=module', '-e', PROGRAM]
+  const { stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
+  expect(stderr).toContain('UnhandledPromiseRejectionWarning: Error: seen')
 })

@@ -1,0 +1,88 @@
+import { errorOf } from '../../base/protocol/errors.ts'
+import { iterateScan } from '../keys/scan.ts'
+import type { CallContext } from '../operations/call-context.ts'
+import type { StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
+import { readAll } from '../operations/transactions/consistent-get.ts'
+import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
+import type { TransactionRetries } from '../operations/transactions/transaction-retries.ts'
+import { distinct, nameOfKey, type ReadKey } from '../operations/transactions/transaction-steps.ts'
+import type { CallbackWork } from './callback-work.ts'
+import type { AttemptSource } from './transaction-attempt.ts'
+
+/**
+ * What one attempt reads from the cluster. Each key is fetched only once, which is safe because the
+ * commit verifies that it has not changed.
+ */
+export class ClusterSource implements AttemptSource {
+  readonly readSet = new Map<string, ReadKey>()
+  readonly #retryLoop: TransactionRetries
+  readonly #controller: AbortController
+  readonly #reads = new Map<string, Promise<ReadKey>>()
+
+  constructor(retryLoop: TransactionRetries, controller: AbortController) {
+    this.#retryLoop = retryLoop
+    this.#controller = controller
+  }
+
+  get context(): CallContext {
+    return this.#retryLoop.context
+  }
+
+  /** A controller creates its signal on first use, which most transactions save. */
+  get signal(): AbortSignal {
+    return this.#controller.signal
+  }
+
+  async read(keys: readonly Uint8Array[], work: CallbackWork) {
+    const unread = distinct(keys).filter((key) => !this.#reads.has(nameOfKey(key)))
+    this.#startReads(
+      unread.filter((key) => !this.#readHandedOver(key)),
+      work
+    )
+    const seen = await Promise.all(keys.map((key) => this.#reads.get(nameOfKey(key))))
+    return seen.map((read) => read?.record)
+  }
+
+  async *scan(query: StreamQuery, spans: readonly GroupSpan[]): AsyncGenerator<StreamEntry> {
+    const { context, signal } = this
+    const loop = this.#retryLoop
+    const { timeoutMs } = loop.options
+    const deadline = context.clock.monotonic() + loop.remainingMs
+    await new Promise<void>((resolve) => loop.beforeScan(spans, resolve))
+    const stored = { ...query, holder: loop.holder }
+    yield* iterateScan(context, stored, { timeoutMs, deadline, signal, decode: (entry) => entry })
+  }
+
+  #readHandedOver(key: Uint8Array): boolean {
+    const read = this.#retryLoop.takeHandedOver(key)
+    if (read === undefined) return false
+    this.#record([read])
+    this.#reads.set(nameOfKey(key), Promise.resolve(read))
+    return true
+  }
+
+  #startReads(keys: readonly Uint8Array[], work: CallbackWork): void {
+    if (keys.length === 0) return
+    const all = new Promise<readonly ReadKey[]>((resolve, reject) => {
+      work.beginRead()
+      readAll(this.#retryLoop, { keys, consistency: 'strong' }, (read) => {
+        if (read.ok) {
+          resolve(this.#record(read.keysRead))
+          return work.endRead()
+        }
+        const error = this.signal.aborted ? this.signal.reason : errorOf(read.failure)
+        reject(error)
+        work.endRead(error)
+      })
+    })
+    for (const [i, key] of keys.entries()) {
+      const read = all.then((seen) => seen[i] as ReadKey)
+      this.#reads.set(nameOfKey(key), read)
+    }
+  }
+
+  #record(seen: readonly ReadKey[]): readonly ReadKey[] {
+    for (const read of seen) this.readSet.set(nameOfKey(read.key), read)
+    return seen
+  }
+}
