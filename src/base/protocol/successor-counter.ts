@@ -4,8 +4,8 @@ import { NUMBERS_PER_CLUSTER } from './limits.ts'
 
 /*
  * A restored, promoted or recovered cluster must exceed the revisions and fencing tokens of all its
- * predecessors, including those that its data knows nothing of. Only the clock orders them. So each
- * starts at a number that grows with the date, faster than any partition can count. It must not
+ * predecessors, including those that its data knows nothing of. Only the clocks of the nodes order
+ * them. So each starts at a number that grows with the date, faster than any partition can count. It must not
  * jump ahead of that number, or a later cluster from an older backup would start below it.
  */
 
@@ -19,6 +19,8 @@ const MARGIN = 1_000 * NUMBERS_PER_MS
  * by this share of the lead, for the numbers that went to locks and so appear in no archive.
  */
 const LEAD_SHARE = 1 / 1_024
+/** Locks use up fewer numbers in this time than a successor skips. */
+export const COUNTER_MS = 10_000
 
 const counterAt = (date: number): number => Math.max(0, date - CLOCK_ORIGIN_MS) * NUMBERS_PER_MS
 
@@ -26,10 +28,14 @@ const counterAt = (date: number): number => Math.max(0, date - CLOCK_ORIGIN_MS) 
 export const isAheadOfDate = (counter: number, date: number): boolean =>
   counter > Math.max(counterAt(date), NUMBERS_PER_CLUSTER)
 
-/** `known` is a counter of the predecessor, and its date in Unix ms. Throws KeyMeshError. */
+/**
+ * `known` is a counter of the predecessor, and its date in Unix ms. The caller skips `reserved`
+ * numbers at once, which are taken from below the date if they fit there. Throws KeyMeshError.
+ */
 export function successorCounter(
   known: { readonly counter: number; readonly time: number },
-  now: number
+  now: number,
+  reserved = 0
 ): number {
   const byDate = counterAt(Math.max(now, known.time))
   const base = Math.max(known.counter, 2 * NUMBERS_PER_CLUSTER)
@@ -37,10 +43,10 @@ export function successorCounter(
   // A clock that is behind hides how much time has passed.
   const growth = elapsed >= 0 ? elapsed : Math.min(-elapsed, NUMBERS_PER_CLUSTER)
   const margin = MARGIN + Math.max(0, base - byDate) * LEAD_SHARE
-  const counter = Math.floor(Math.max(byDate, base + growth + margin))
+  const counter = Math.floor(Math.max(byDate - reserved, base + growth + margin))
   if (counter <= RESTORED_COUNTER_MAX) return counter
   throw invalid(
     `revisions would start at ${counter}; the maximum is ${RESTORED_COUNTER_MAX}. Check the ` +
-      'clock of this machine'
+      'clocks of the nodes'
   )
 }

@@ -11,6 +11,8 @@ export interface Listing {
   readonly cluster: ClusterId
   readonly fulls: readonly Stamp[]
   readonly changes: readonly Stamp[]
+  /** The newest file with an intact header. */
+  readonly newest: ArchiveFile
   /** That of the newest file. Like a cluster, an archive applies it to earlier times too. */
   readonly clockOffsetMs: number
   /** Reports damage that does not stop the reader. */
@@ -41,12 +43,12 @@ export async function listArchive(
     }
     return undefined
   }
-  const { header } =
+  const newest =
     (await newestOf('changes', changes)) ??
     (await newestOf('full', fulls.slice(1))) ??
     (await archive.open('full', fulls[0] as Stamp, owner))
-  const { cluster, clockOffsetMs = 0 } = header
-  return { archive, cluster, clockOffsetMs, fulls, changes, onProblem }
+  const { cluster, clockOffsetMs = 0 } = newest.header
+  return { archive, cluster, newest, clockOffsetMs, fulls, changes, onProblem }
 }
 
 /**

@@ -8,7 +8,7 @@ import type { SourceInfo } from '../moments/cluster.ts'
 import { joinSteps, type Step } from '../moments/steps.ts'
 import { load } from '../sealed-cluster/align.ts'
 import { promote } from '../sealed-cluster/promote.ts'
-import type { Standby } from '../sealed-cluster/standby.ts'
+import { counterAbove, type Standby } from '../sealed-cluster/standby.ts'
 import { type ArchiveFile, type CheckedFull, checkFull } from './archive.ts'
 import { chainOf, type Listing } from './chain.ts'
 import { checkUnambiguous, describeMoment, stampIn, timeIn } from './moments.ts'
@@ -78,6 +78,8 @@ export async function runRestore(
     }
   }
   for await (const step of joinSteps(steps())) await standby.write(step)
+  // The source has issued fencing tokens after the moment too.
+  await standby.raiseCounters(await counterAbove(standby, listing.newest.header))
   await standby.complete({ stamp, time: timeOfMoment(stamp) + listing.clockOffsetMs, counter: 0 })
   await promote(standby.cluster, { epoch: standby.cursor.epoch })
 }

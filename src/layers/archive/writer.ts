@@ -5,6 +5,7 @@ import { clockOffsetOf, dateOfMoment } from '../../base/protocol/dates.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { type ClusterId, hex } from '../../base/protocol/ids.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
+import { COUNTER_MS, isAheadOfDate } from '../../base/protocol/successor-counter.ts'
 import { QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
 import { exportedUsersOf } from '../../client/auth/administration.ts'
 import { hasCode, isTemporary } from '../../client/calls/promises.ts'
@@ -15,6 +16,7 @@ import { InvalidBackup, orDamage, usersOf } from '../backup-files/file-reader.ts
 import {
   ALL_KEYS,
   type Cluster,
+  clocksOf,
   cutOfAll,
   fullMapOf,
   mapOf,
@@ -43,8 +45,8 @@ import { isStoreFailure } from './store.ts'
  *   and later ones only once the full backup of its end exists. The chain begins with a gap.
  *
  * Each link also names the moment of the latest full backup that is due. Separate loops append
- * links, write that backup, delete old files, look for lost ones and read the users, so that none
- * of these waits for another.
+ * links, write that backup, delete old files, look for lost ones, and read the users and the
+ * counter, so that none of these waits for another.
  *
  * Invariants:
  * 1. A file appears complete or not at all, and never changes.
@@ -130,6 +132,8 @@ export class ArchiveWriter {
     users: undefined
   }
   #users: Uint8Array | undefined
+  /** The cluster's highest counter if a restore cannot derive it from the date, and otherwise 0. */
+  #counterAhead = 0
   #newestFull = ORIGIN
   /** The full backup of this stamp has failed, so the next file plans another. */
   #abandonedFull = ORIGIN
@@ -158,7 +162,8 @@ export class ArchiveWriter {
       this.#repeat(() => this.#writeDueFull(), FULL_RETRY),
       this.#repeat(() => this.#prune(), FULL_RETRY),
       this.#repeat(() => this.#checkFiles(), RETRY, CHECK_MS),
-      this.#repeat(() => this.#readUsers())
+      this.#repeat(() => this.#readUsers()),
+      this.#repeat(() => this.#readCounter(), RETRY, COUNTER_MS)
     ])
     throw this.#source.signal?.reason
   }
@@ -223,6 +228,13 @@ export class ArchiveWriter {
 
   async #readUsers(): Promise<void> {
     if (this.#options.withUsers) this.#users = exportedUsersOf(await fullMapOf(this.#source))
+  }
+
+  /** The history lacks the numbers that went to locks, which a restore must exceed too. */
+  async #readCounter(): Promise<void> {
+    const counter = await highestCounter(this.#source)
+    const { date } = await clocksOf(this.#source)
+    this.#counterAhead = isAheadOfDate(counter, date) ? counter : 0
   }
 
   async #findHead(): Promise<void> {
@@ -309,6 +321,7 @@ export class ArchiveWriter {
     requireWhole((await readRole(this.#source)).cursor)
     const after = this.#head.stamp
     const [counter, stamp] = [await highestCounter(this.#source), await this.#present()]
+    this.#counterAhead = 0
     const link = { kind: 'gap', after, stamp, fullAt: stamp } as const
     if (stamp > after && (await this.#append(link, { counter, changedAt: 0 })))
       this.#options.onEvent({ type: 'gap', after, stamp, cause })
@@ -324,19 +337,21 @@ export class ArchiveWriter {
   }
 
   async #save(batch: StepBatch): Promise<boolean> {
-    const { stamp: after, fullAt, users } = this.#head
+    const { stamp: after, fullAt, users, counter: saved } = this.#head
     const { stamp } = batch
     const hasFull = this.#newestFull >= fullAt
     const needsFull = fullAt <= this.#lostAt || (!hasFull && fullAt <= this.#abandonedFull)
     const hasNewUsers = this.#users !== undefined && !(users && equalBytes(users, this.#users))
-    if (batch.blocks === undefined && !needsFull && !hasNewUsers) {
+    const hasNewCounter = this.#counterAhead > saved
+    if (batch.blocks === undefined && !needsFull && !hasNewUsers && !hasNewCounter) {
       this.#head.idleUntil = stamp
       return true
     }
     const isDue = hasFull && timeOfStamp(stamp - fullAt) >= this.#options.fullEveryMs
     // All writers take their full backups from the chain, or two would halve the retention.
     const link = { after, stamp, fullAt: needsFull || isDue ? stamp : fullAt }
-    return await this.#append({ kind: 'changes', ...link }, batch)
+    const counter = Math.max(saved, batch.counter, this.#counterAhead)
+    return await this.#append({ kind: 'changes', ...link }, { ...batch, counter })
   }
 
   /** Returns false if another writer has continued the chain. */

@@ -16,7 +16,7 @@ import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { ScanStream } from '../../client/operations/scans/scan.ts'
 import type { BackupHeader } from '../backup-files/file-format.ts'
-import { call, FIRST_GROUP } from '../moments/cluster.ts'
+import { call, clocksOf, FIRST_GROUP } from '../moments/cluster.ts'
 import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import { isRestored } from '../moments/record-kinds.ts'
 import { batchesOf, deletionsOf, WHOLE_SCAN } from '../moments/scan-batches.ts'
@@ -85,7 +85,10 @@ export class Restorer {
     const { cluster, prefix } = this.#target
     // A cluster has already passed the counter of its own backup.
     const known = backup.cluster === cluster ? { ...backup, counter: 0 } : backup
-    const counter = successorCounter(known, this.#context.clock.wall())
+    // A node that has just started knows the date once it has accepted a write.
+    await this.authorize()
+    const { date } = await clocksOf({ ...this.#target, context: this.#context })
+    const counter = successorCounter(known, date)
     const operation = { type: 'begin-restore', source: backup.cluster, prefix, counter } as const
     await forEachConcurrently(this.#groups, async (group) => {
       const result = await this.#mutate(group, operation)

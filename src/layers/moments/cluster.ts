@@ -90,6 +90,14 @@ export const inAllGroups = <T>(
 export const sleep = ({ context, signal }: Cluster, ms: number): Promise<void> =>
   runtimeOf(context).sleep(ms, signal && { signal })
 
+/** The cluster time and the date by the clocks of the nodes, in Unix ms. */
+export async function clocksOf(cluster: Caller): Promise<Record<'time' | 'date', number>> {
+  const query = { kind: 'history-range', group: FIRST_GROUP } as const
+  const { range } = await call<'history-range'>(cluster, query)
+  const { time, unrecordedOffsetMs = clockOffsetOf(range) } = range
+  return { time, date: time + unrecordedOffsetMs }
+}
+
 /** A moment with all acknowledged writes of the groups. The history must have it. */
 export async function presentOf(cluster: Cluster, groups?: readonly GroupId[]): Promise<Stamp> {
   const { context, timeoutMs, signal } = cluster

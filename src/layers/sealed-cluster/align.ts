@@ -166,8 +166,9 @@ async function reserveRevisions(
   scale: RevisionScale
 ): Promise<number> {
   await standby.writePiece([])
+  const lowest = await counterAbove(standby, moment, scale.size)
   // The expiry of an overwritten key takes the revision below that of the write.
-  const first = 2 + Math.max(counterAbove(standby, moment), await highestCounter(standby.cluster))
+  const first = 2 + Math.max(lowest, await highestCounter(standby.cluster))
   await standby.raiseCounters(first + scale.size)
   return first
 }

@@ -79,7 +79,7 @@ async function promoteFrom(
   }
   await fenceUsers(target)
   const { source, stamp, time, isForced = false } = standby.cursor
-  const counter = counterAbove(standby, cursor)
+  const counter = await counterAbove(standby, cursor)
   const promotion = stamp === 0 ? undefined : { source, stamp, counter }
   // The old source must not rejoin a part of its data, not even by an earlier promotion.
   await open(standby, isForced ? { source: cursor.cluster, stamp, counter } : promotion)

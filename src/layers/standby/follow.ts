@@ -5,7 +5,7 @@ import { isSealedEpoch } from '../../base/protocol/seal.ts'
 import { settingOf } from '../../base/protocol/settings/values.ts'
 import type { Stamp } from '../../base/protocol/stamp.ts'
 import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
-import { isAheadOfDate } from '../../base/protocol/successor-counter.ts'
+import { COUNTER_MS, isAheadOfDate } from '../../base/protocol/successor-counter.ts'
 import { FAILOVER_MS, RETRY_MS, TICK_MS } from '../../base/protocol/timing.ts'
 import { hasCode, isTemporary } from '../../client/calls/promises.ts'
 import { backOff } from '../../client/routing/calls/retry.ts'
@@ -98,9 +98,6 @@ const ROLLED_BACK =
   'the source lacks changes that the standby has, so its data directories must have been ' +
   'replaced by older copies. Promote the standby, or form a new one'
 
-/** Locks use up fewer numbers in this time than a promotion skips. */
-const COUNTER_MS = 10_000
-
 const seenBy = ({ cursor: { counter, changedAt = 0 } }: Standby): Seen => ({ counter, changedAt })
 
 /** Copies until the standby is promoted. It waits out failures, and rejects only with refusals. */
@@ -190,7 +187,7 @@ class Copier {
     // Not earlier, because this lets the users be copied.
     this.#standby = standby
     if (standby.cursor.phase === 'handed-over') {
-      await standby.raiseCounters(counterAbove(standby, standby.cursor))
+      await standby.raiseCounters(await counterAbove(standby, standby.cursor))
       await standby.update({ phase: 'following' })
     }
     // A standby that is reported as following must accept the source's tokens.

@@ -1,11 +1,19 @@
 import { beforeAll, describe, expect, test } from 'vitest'
 import { DiskFault } from '../../../src/base/platform/disk.ts'
+import { NUMBERS_PER_CLUSTER } from '../../../src/base/protocol/limits.ts'
 import { timeOfStamp } from '../../../src/base/protocol/stamp.ts'
+import { COUNTER_MS } from '../../../src/base/protocol/successor-counter.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { partitionOf } from '../../../src/client/keys/placement.ts'
 import { BATCH_MS } from '../../../src/layers/archive/step-batches.ts'
 import { stepsOf } from '../../../src/layers/archive/step-blocks.ts'
-import { presentOf } from '../../../src/layers/moments/cluster.ts'
+import {
+  ALL_KEYS,
+  call,
+  inAllGroups,
+  infoOf,
+  presentOf
+} from '../../../src/layers/moments/cluster.ts'
 import { longTest } from '../../long-test.ts'
 import { readerOf } from '../../support/backup/fixture.ts'
 import { toArray } from '../../support/files/workload.ts'
@@ -169,6 +177,24 @@ test('an idle cluster adds no files, also beyond its history', () =>
     },
     { historyMs: BATCH_MS }
   ))
+
+test('fencing tokens rise after a jump that no change and no full backup shows', async () => {
+  let [before, token] = [new Date(), 0]
+  const files = await archived(async (kv, own) => {
+    const writer = startWriter(kv, archiveIn(own))
+    await writer.catchUp()
+    before = await put(kv, 1)
+    const source = clusterOf(kv)
+    const jump = { source: infoOf(source).id, prefix: ALL_KEYS, counter: 500 * NUMBERS_PER_CLUSTER }
+    const operation = { type: 'begin-restore', ...jump } as const
+    await inAllGroups(source, (group) => call(source, { kind: 'mutate', group, operation }))
+    await kv.runtime.sleep(COUNTER_MS + 2 * BATCH_MS)
+    token = (await kv.lock('lock')).token
+    await writer.stop()
+  })
+  for (const at of [undefined, before])
+    expect((await restored(files, at, (kv) => kv.lock('lock'))).token).toBeGreaterThan(token)
+})
 
 test('the changes that have arrived are saved after the cluster is lost', async () => {
   const files = await archived(async (kv, own, { cluster }) => {

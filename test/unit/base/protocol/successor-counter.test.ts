@@ -15,6 +15,13 @@ test.each([7, AHEAD])('a successor starts far above counter %d', (counter) => {
   expect(() => successorCounter(known, 10 * NOW)).toThrow('Check the clock')
 })
 
+test('the revisions of a first copy do not put the counter ahead of the date', () => {
+  const [known, reserved] = [{ counter: 10 ** 9, time: NOW }, 10 ** 9]
+  const first = successorCounter(known, NOW, reserved)
+  expect(first).toBeGreaterThan(known.counter)
+  expect(first + reserved).toBeLessThan(successorCounter(known, NOW + 1))
+})
+
 test.each([
   [7, 2_000],
   [AHEAD, 24 * 3_600_000]
