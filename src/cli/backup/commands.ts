@@ -29,8 +29,9 @@ export const BACKUP_COMMANDS: readonly CliCommand[] = [
     ],
     summary: 'save all data as of one moment',
     description: `Saves the keys of all partitions as they were at one moment, while the cluster
-keeps serving. The file appears only when it is complete. Unless --timeout is
-given, each request waits up to a minute for its partition.
+keeps serving. An admin's backup of all keys includes the users and roles. The
+file appears only when it is complete. Unless --timeout is given, each request
+waits up to a minute for its partition.
 
 With --follow, keeps an archive in a directory or at s3://BUCKET/FOLDER, from
 which any moment can be restored. It needs the cluster's history, and takes the
@@ -40,7 +41,10 @@ usual AWS settings, such as AWS_PROFILE and AWS_ENDPOINT_URL.`,
       ...namesFor('save'),
       momentFor('save'),
       setting('since', 'FILE', 'save only the changes since this backup, and keep its options'),
-      flag('withUsers', 'also save users and roles, which a restore otherwise lacks'),
+      flag(
+        'withUsers',
+        'save the users and roles even with a selection, and fail if that is impossible'
+      ),
       duration('every', 'write a backup now, and again every TIME until Ctrl-C'),
       flag('follow', 'write a full backup, and then all changes every 5s until Ctrl-C'),
       duration('fullEvery', 'with --every or --follow (default 1d), a full backup only every TIME'),
@@ -48,7 +52,7 @@ usual AWS settings, such as AWS_PROFILE and AWS_ENDPOINT_URL.`,
       BASE64URL
     ],
     examples: [
-      'keymesh backup --with-users monday.backup',
+      'keymesh backup monday.backup',
       'keymesh backup --since monday.backup tuesday.backup',
       'keymesh backup --folder photos photos.backup',
       'keymesh backup --every 1h --full-every 1d --keep 48 /var/backups/keymesh',
@@ -91,6 +95,9 @@ restored range. For an incremental backup, earlier backups in the same directory
 are found automatically. Files and tables stay consistent, and may be in use. An
 interrupted restore can be run again.
 
+A new cluster also gets the users, and then requires tokens if the backup's
+cluster did. Any other cluster keeps its users, unless --with-users is given.
+
 With --at, reads the cluster's history instead of a file. It writes only what
 differs, deletes what was created since, and leaves locks and watches alone.
 Other writers of the selection wait meanwhile. It is refused if a transaction
@@ -111,7 +118,10 @@ to its end or to --at. The command prints the moment that it has reached.`,
       flag('deleteOthers', 'delete keys that have the prefix but are not in the backup'),
       flag('splitTransactions', 'with --at, restore even if a transaction then loses a part'),
       YES,
-      flag('withUsers', 'restore the users of the backup even if a prefix is given'),
+      flag(
+        'withUsers',
+        'restore the users even into a cluster that has its own, or with a selection'
+      ),
       BASE64URL
     ],
     examples: [

@@ -12,6 +12,7 @@ import { describeExistingKeys } from '../keys/existing-keys.ts'
 import { printMessage } from '../output.ts'
 import { formatCount } from '../progress.ts'
 import type { Invocation } from '../result.ts'
+import type { AccessPlan } from './users.ts'
 
 const NAMES_MAX = 10
 
@@ -19,7 +20,7 @@ interface Effects {
   readonly prefix: Uint8Array
   /** When the backup was taken, in Unix ms. */
   readonly time: number
-  readonly users: Uint8Array | undefined
+  readonly access: AccessPlan
   /** The number of keys that `--delete-others` deletes. */
   readonly deleted: number
 }
@@ -29,7 +30,7 @@ export async function confirmRestore(
   { args, values, connection, signal }: Invocation,
   router: RequestRouter,
   kv: KeyMesh<Uint8Array>,
-  { prefix, time, users, deleted }: Effects
+  { prefix, time, access, deleted }: Effects
 ): Promise<boolean> {
   const below = prefix.length === 0 ? '' : ` below ${quoteKey(prefix)}`
   const others = `${formatCount(deleted, 'key')}${below} not found in the backup`
@@ -45,13 +46,15 @@ export async function confirmRestore(
   }
   const keys = await describeExistingKeys(kv, prefix, signal)
   const where = prefix.length === 0 ? '' : ` with the prefix ${quoteKey(prefix)}`
+  const users = access.hasUsers ? access.policy : undefined
   const current = users && policyOf(await fetchFullMap(router, connection.timeoutMs))
   const sentences = [
     keys &&
       `The cluster has ${keys}${where}. Any that the backup has too will get back its value of ` +
         `${new Date(time).toISOString()}.`,
     deleted > 0 && `The restore will delete ${others}.`,
-    ...(current?.users.length && users ? describeAccess(current, POLICY.decode(users)) : [])
+    ...(current?.users.length && users ? describeAccess(current, users) : []),
+    keys && access.enablesAuth && 'All callers will need a token.'
   ].filter(Boolean)
   return sentences.length === 0 || (await confirm(`${sentences.join(' ')} Continue?`, signal))
 }

@@ -1,11 +1,14 @@
 import { existsSync, realpathSync } from 'node:fs'
 import { dirname, relative } from 'node:path'
+import { errorMessage } from '../../base/platform/errors.ts'
 import { equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
-import { exportUsers } from '../../client/auth/administration.ts'
+import { fetchFullMap } from '../../client/auth/administration.ts'
+import { hasCode, isTemporary } from '../../client/calls/promises.ts'
 import { backendOf } from '../../client/keymesh.ts'
-import { type BackupOptions, createBackup } from '../../layers/backup-files/create.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
+import { type BackupOptions, createBackup, usersIn } from '../../layers/backup-files/create.ts'
 import type { BackupHeader } from '../../layers/backup-files/file-format.ts'
 import { usersOf } from '../../layers/backup-files/file-reader.ts'
 import {
@@ -37,7 +40,7 @@ interface Job {
   readonly path: string
   readonly prefix: Uint8Array
   readonly scope: Scope | undefined
-  readonly withUsers: boolean
+  readonly wantsUsers: boolean
   readonly chain: Chain | undefined
 }
 
@@ -70,9 +73,9 @@ export async function saveTo(
   await using inputs = new InputFiles(signal)
   const [chain] = await inputs.chainsOf(await inputs.openAll(since === undefined ? [] : [since]))
   const { prefix, scope } = readSelection(values, chain?.newest.header)
-  let withUsers = values.get('withUsers') === true
-  for (const file of chain?.files ?? []) withUsers ||= (await usersOf(file)) !== undefined
-  const job = { path, prefix, scope, withUsers, chain }
+  let wantsUsers = isAllKeys({ prefix, scope }) && !values.has('prefix')
+  for (const file of chain?.files ?? []) wantsUsers ||= (await usersOf(file)) !== undefined
+  const job = { path, prefix, scope, wantsUsers, chain }
   if (chain !== undefined) checkBase(chain, job)
   const report = await withOutput(path, (write) => run(job, invocation, write))
   if (isAllKeys(job) && !values.has('at'))
@@ -88,12 +91,13 @@ export function readSelection(values: SettingValues, earlier?: BackupHeader) {
   return { prefix, scope }
 }
 
-const isAllKeys = ({ prefix, scope }: Job): boolean => prefix.length === 0 && scope === undefined
+const isAllKeys = ({ prefix, scope }: Pick<Job, 'prefix' | 'scope'>): boolean =>
+  prefix.length === 0 && scope === undefined
 
 function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport> {
   const { values, connection, signal } = invocation
   const at = values.get('at') as string | undefined
-  const { prefix, scope, withUsers } = job
+  const { prefix, scope } = job
   return withRouter(connection, signal, async (router) => {
     const target = targetOf(router, invocation)
     const cluster = { kv: clientOn(router, target.timeoutMs), call: { signal } }
@@ -102,7 +106,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
     const { context } = backendOf(router)
     if (scope !== undefined && !base && !past) await requireStored(cluster, prefix, scope)
     if (scope === undefined && hasSection(prefix)) await warnAboutPart(cluster, prefix)
-    const users = withUsers ? await exportUsers(router, target.timeoutMs) : undefined
+    const users = await readUsers(job, invocation, router)
     const report = await withProgress({ label: 'saving', ...connection }, async (progress) => {
       const onProgress = (keys: number, total: number): void => {
         progress.keys = keys
@@ -114,7 +118,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
         return write(bytes)
       })
       const name = isStandardOutput(job.path) ? 'standard output' : job.path
-      return { ...summary, name, size: progress.bytes, hasUsers: withUsers }
+      return { ...summary, name, size: progress.bytes, hasUsers: users !== undefined }
     })
     // The only other key is the marker of the store.
     if (scope !== undefined && past && report.keys <= 1) {
@@ -124,6 +128,19 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
     if (scope === undefined && report.keys === 0) await warnAboutEmptyBackup(cluster, prefix)
     return report
   })
+}
+
+/** Without `--with-users`, a backup needs neither an admin nor the system group. */
+async function readUsers({ wantsUsers }: Job, invocation: Invocation, router: RequestRouter) {
+  const withUsers = invocation.values.get('withUsers') === true
+  if (!wantsUsers && !withUsers) return undefined
+  try {
+    return usersIn(await fetchFullMap(router, targetOf(router, invocation).timeoutMs), withUsers)
+  } catch (error) {
+    if (withUsers || !(hasCode(error, 'forbidden') || isTemporary(error))) throw error
+    printMessage(`the backup will lack the users: ${errorMessage(error)}`)
+    return undefined
+  }
 }
 
 /** Rejects with `not_found`, so that a mistyped name does not replace an earlier backup. */

@@ -47,7 +47,7 @@ export function withBoth<T>(
   })
 }
 
-function sourceOf({ values, connection }: Invocation): ConnectionSettings {
+export function sourceOf({ values, connection }: Invocation): ConnectionSettings {
   const seeds = values.get('from') as readonly string[] | undefined
   if (seeds === undefined) throw new InvalidOptions('--from is required; give a node of the source')
   const { token, clusterKey } = readCredentials(values, 'from')

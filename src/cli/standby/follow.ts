@@ -1,16 +1,18 @@
 import process from 'node:process'
 import { policyOf } from '../../base/protocol/access/policy.ts'
 import { dateOfMoment } from '../../base/protocol/dates.ts'
+import { hasCode } from '../../client/calls/promises.ts'
 import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
 import { type Cluster, fullMapOf, mapOf, refusal } from '../../layers/moments/cluster.ts'
 import { follow } from '../../layers/standby/follow.ts'
 import type { RejoinHooks } from '../../layers/standby/rejoin.ts'
 import { changedUsers } from '../../layers/standby/users.ts'
+import { hostAndPort } from '../access/changes.ts'
 import { sinkFor } from '../log-sink.ts'
 import { printMessage } from '../output.ts'
 import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { quoteWord } from '../shell-words.ts'
-import { isoTime, nameOf, requireConsent, withBoth } from './clusters.ts'
+import { isoTime, nameOf, requireConsent, sourceOf, withBoth } from './clusters.ts'
 import { CopierReport } from './report.ts'
 import { checkUnsentPath, describeUnsent, saveUnsent, saveUsers, unsentPathOf } from './unsent.ts'
 import { describeDifferences, userDifferences } from './unsent-users.ts'
@@ -23,15 +25,29 @@ export async function followCommand(invocation: Invocation): Promise<CommandResu
   const print = (text: string, fields: object): void =>
     void sinkFor(1).write(`${isJson ? JSON.stringify(fields) : text}\n`)
   const { onEvent } = new CopierReport(print)
-  await withBoth(invocation, async (source, target) => {
-    const [theirs, own] = (await Promise.all([source, target].map(fullMapOf))).map(policyOf)
-    if (theirs?.isEnabled && !own?.isEnabled)
-      printMessage(
-        'the source requires tokens, but the standby does not; see "keymesh auth enable"'
-      )
-    const rejoin = rejoinHooks(invocation, source, target, print)
-    await follow(source, target, { shiftFieldExpiries, onEvent, rejoin })
-  })
+  let tokenPorts: readonly string[] = []
+  const onTokenPorts = (addresses: readonly string[]): void => {
+    tokenPorts = addresses
+  }
+  const run = (own: Invocation): Promise<unknown> =>
+    withBoth(own, (source, target) => {
+      const rejoin = rejoinHooks(own, source, target, print)
+      return follow(source, target, { shiftFieldExpiries, onEvent, onTokenPorts, rejoin })
+    })
+  try {
+    await run(invocation)
+  } catch (error) {
+    const { connection } = invocation
+    const isLockedOut = tokenPorts.length > 0 && connection.token === undefined
+    if (!isLockedOut || !hasCode(error, 'unauthenticated')) throw error
+    printMessage(
+      'the standby now requires tokens, as its source does. At its next start, the copier needs ' +
+        `--token-file and --seed ${tokenPorts.map(hostAndPort).join(',')}`
+    )
+    // The standby has the source's users by now.
+    const { token } = sourceOf(invocation)
+    await run({ ...invocation, connection: { ...connection, token, seeds: tokenPorts } })
+  }
   return doneWith({ type: 'promoted' }, 'the standby was promoted')
 }
 

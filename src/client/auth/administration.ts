@@ -1,5 +1,4 @@
 import { CLIENT_REPORT, type ClientReport } from '../../base/protocol/access/client-report.ts'
-import { POLICY, policyOf } from '../../base/protocol/access/policy.ts'
 import { encodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
 import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
 import { errorOf, type Failure } from '../../base/protocol/errors.ts'
@@ -49,24 +48,6 @@ export async function fetchClientReport(
   const outcome = await call(router, { kind: 'clients', node }, timeoutMs)
   if (!outcome.ok) return outcome.failure
   return CLIENT_REPORT.decode(outcome.body)
-}
-
-/** Returns the users, roles and identity keys for a backup. */
-export async function exportUsers(router: Router, timeoutMs: number): Promise<Uint8Array> {
-  return exportedUsersOf(await fetchFullMap(router, timeoutMs))
-}
-
-export function exportedUsersOf(map: ClusterMap): Uint8Array {
-  return POLICY.encode({ ...policyOf(map), isEnabled: false, listeners: [], admitted: undefined })
-}
-
-/** Adds exported users and roles atomically, and replaces those of the same name. */
-export async function importUsers(
-  router: Router,
-  exported: Uint8Array,
-  timeoutMs: number
-): Promise<void> {
-  await changePolicy(router, { type: 'user import', policy: POLICY.decode(exported) }, timeoutMs)
 }
 
 function call<Kind extends CallKind>(

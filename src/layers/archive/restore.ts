@@ -25,7 +25,10 @@ export interface ArchivePlan {
   readonly stamp: Stamp
   /** The number of writes after the full backup. */
   readonly changes: number
+  /** Those of the newest file at any moment, so that no removed user returns. */
   readonly users: Uint8Array | undefined
+  /** False if the newest file has no intact users. `users` are then those of the moment. */
+  readonly hasLatestUsers: boolean
 }
 
 /** Rejects with InvalidBackup, or with `compacted` if the archive does not have the moment. */
@@ -58,7 +61,11 @@ export async function planRestore(
     throw endError(listing, last.stamp, wanted)
   const { cluster: id, clockOffsetMs } = listing
   const source = { id, partitions: full.header.settledUpTo.length, clockOffsetMs }
-  return { listing, source, full, stamp, changes, users: await usersOf(lastWhole.source) }
+  const latest = await orDamage(usersOf(listing.newest.source))
+  if (latest instanceof InvalidBackup) listing.onProblem(latest.message)
+  const hasLatestUsers = latest instanceof Uint8Array
+  const users = hasLatestUsers ? latest : await usersOf(lastWhole.source)
+  return { listing, source, full, stamp, changes, users, hasLatestUsers }
 }
 
 /** Takes the standby to the moment, and promotes it. It continues an interrupted restore. */

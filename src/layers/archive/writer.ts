@@ -7,10 +7,9 @@ import { type ClusterId, hex } from '../../base/protocol/ids.ts'
 import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
 import { COUNTER_MS, isAheadOfDate } from '../../base/protocol/successor-counter.ts'
 import { QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
-import { exportedUsersOf } from '../../client/auth/administration.ts'
 import { hasCode, isTemporary } from '../../client/calls/promises.ts'
 import { backOff } from '../../client/routing/calls/retry.ts'
-import { type BackupSummary, createBackup } from '../backup-files/create.ts'
+import { type BackupSummary, createBackup, usersIn } from '../backup-files/create.ts'
 import { type ArchiveLink, writeBackupFile } from '../backup-files/file-format.ts'
 import { InvalidBackup, orDamage, usersOf } from '../backup-files/file-reader.ts'
 import {
@@ -68,7 +67,12 @@ import { isStoreFailure } from './store.ts'
 export type GapCause = 'history' | 'rollback' | 'incomplete'
 
 export type ArchiveEvent =
-  | ({ readonly type: 'full'; readonly name: string; readonly size: number } & BackupSummary)
+  | ({
+      readonly type: 'full'
+      readonly name: string
+      readonly size: number
+      readonly hasUsers: boolean
+    } & BackupSummary)
   | { readonly type: 'saving'; readonly keys: number; readonly total: number }
   /** The moment can be restored. */
   | { readonly type: 'archived'; readonly stamp: Stamp }
@@ -83,6 +87,7 @@ export interface WriterOptions {
   readonly fullEveryMs: number
   /** The minimum number of full backups, which may be Infinity. */
   readonly keep: number
+  /** Saves the users even while there are none. */
   readonly withUsers: boolean
   readonly onEvent: (event: ArchiveEvent) => void
 }
@@ -227,7 +232,7 @@ export class ArchiveWriter {
   }
 
   async #readUsers(): Promise<void> {
-    if (this.#options.withUsers) this.#users = exportedUsersOf(await fullMapOf(this.#source))
+    this.#users = usersIn(await fullMapOf(this.#source), this.#options.withUsers)
   }
 
   /** The history lacks the numbers that went to locks, which a restore must exceed too. */
@@ -433,7 +438,8 @@ export class ArchiveWriter {
     })
     this.#newestFull = Math.max(this.#newestFull, stamp)
     const name = this.#archive.describe('full', stamp)
-    if (summary !== undefined) onEvent({ type: 'full', name, size, ...summary })
+    const hasUsers = options.users !== undefined
+    if (summary !== undefined) onEvent({ type: 'full', name, size, hasUsers, ...summary })
   }
 
   #map(): ClusterMap {

@@ -1,4 +1,6 @@
+import { EMPTY_POLICY, POLICY } from '../../base/protocol/access/policy.ts'
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
+import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
 import { type Corrected, clockOffsetOf } from '../../base/protocol/dates.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
@@ -55,6 +57,10 @@ const CHUNKS_IN_FLIGHT_MAX = 4
 const REVISIONS_WENT_BACK =
   "the earlier backup has higher revisions than the cluster, so the cluster's data " +
   'directories must have been replaced by older copies. Make a full backup'
+
+/** The users of a backup: the cluster's policy. Only `--with-users` saves an empty one. */
+export const usersIn = ({ policy }: ClusterMap, withUsers: boolean): Uint8Array | undefined =>
+  policy ?? (withUsers ? POLICY.encode(EMPTY_POLICY) : undefined)
 
 /**
  * Writes a point-in-time backup. `keys` counts the selected keys, changed or not. Rejects with

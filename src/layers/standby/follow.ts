@@ -26,6 +26,7 @@ import { EMPTY_STEP_MS, type StepQuery } from '../moments/step-reader.ts'
 import type { Step } from '../moments/steps.ts'
 import { align, type Progress } from '../sealed-cluster/align.ts'
 import { beginStandby, checkPair, ensureHistory } from '../sealed-cluster/begin.ts'
+import type { OnTokenPorts } from '../sealed-cluster/require-tokens.ts'
 import {
   CursorMoved,
   counterAbove,
@@ -75,6 +76,8 @@ export type FollowEvent =
 
 export interface FollowOptions extends Omit<StandbyOptions, 'onTrouble'> {
   readonly onEvent?: ((event: FollowEvent) => void) | undefined
+  /** Is called before the standby begins to require tokens. */
+  readonly onTokenPorts?: OnTokenPorts
   /** Without this, an old source is refused like any cluster with keys. */
   readonly rejoin?: RejoinHooks
   /** Ends once the standby with that seal has the stamp, without yielding to other copiers. */
@@ -161,7 +164,7 @@ class Copier {
       const epochs = `${this.#source.context.map?.epoch} ${this.#target.context.map?.epoch}`
       if (this.#standby?.cursor.phase !== 'following' || epochs === copied) continue
       try {
-        await copyUsers(this.#source, this.#target)
+        await copyUsers(this.#source, this.#target, this.#options.onTokenPorts)
         copied = epochs
       } catch (error) {
         this.#onUsersFailed(error)
@@ -190,12 +193,14 @@ class Copier {
       await standby.raiseCounters(await counterAbove(standby, standby.cursor))
       await standby.update({ phase: 'following' })
     }
-    // A standby that is reported as following must accept the source's tokens.
+    // A standby that is reported as following must accept the source's tokens, and require them.
     if (until === undefined)
-      await copyUsers(this.#source, this.#target).catch((error: unknown) => {
-        if (isTemporary(error)) throw error
-        this.#onUsersFailed(error)
-      })
+      await copyUsers(this.#source, this.#target, this.#options.onTokenPorts).catch(
+        (error: unknown) => {
+          if (isTemporary(error)) throw error
+          this.#onUsersFailed(error)
+        }
+      )
     if (isIncomplete(standby.cursor) || standby.cursor.stamp === this.#compactedAt)
       await this.#align(standby)
     // Not earlier, because a history would store the first copy twice.

@@ -62,7 +62,8 @@ export async function verify(
       })
     })
     const users = changedUsers(await fullMapOf(source), await fullMapOf(target), cursor)
-    const haveSameUsers = users.policy === undefined && users.conflicts.length === 0
+    const haveSameUsers =
+      users.policy === undefined && users.conflicts.length === 0 && !users.isTooOpen
     return { cursor, ...counts, haveSameUsers }
   })
 }

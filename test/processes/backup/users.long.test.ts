@@ -46,20 +46,13 @@ test('users save only what they may read, and only admins save users or restore'
   expect(`${(await runCommand(['backup', 'verify', file])).stdout}`).toContain('without users')
   await expect.poll(() => server.membership.map?.lastBackupAt).toBeDefined()
 
-  expect(await as('root', 'backup', file, '--with-users')).toMatch(/^0 .*"users":true/)
+  expect(await as('root', 'backup', file, '--prefix', '')).toMatch(/^0 .*"users":false/)
+  expect(await as('root', 'backup', file)).toMatch(/^0 .*"users":true/)
   const names = () => server.access.policy.users.map(({ name }) => name)
   await changePolicy(server, { type: 'user remove', name: 'ada' }, 60_000)
   await expect.poll(names).not.toContain('ada')
   expect(await as('root', 'restore', file, '--prefix', 'ada/')).toMatch(/^0 .*"users":false/)
-  expect(await as('root', 'restore', file)).toMatch(/^0 .*"users":true/)
+  expect(await as('root', 'restore', file, '--with-users')).toMatch(/^0 .*"users":true/)
   await expect.poll(names).toContain('ada')
   expect(await as('ada', 'get', 'ada/1')).toMatch(/^0/)
-
-  const notice = 'run "keymesh auth enable"'
-  expect((await runAs('root', 'restore', file)).stderr).toContain(notice)
-  expect(await as('root', 'auth', 'enable')).toMatch(/^0/)
-  expect(await runAs('root', 'restore', file)).toMatchObject({
-    code: 0,
-    stderr: expect.not.stringContaining(notice)
-  })
 })

@@ -76,12 +76,12 @@ test('a restore names all that it overwrites in one question', async () => {
   expect(await onTerminal(`restore ${file}`)).toMatch(/has \d+ keys\. Any .*Z\. Continue\? /)
   await inScript('user token ada')
   await inScript('user remove eve')
-  const question = await onTerminal(`restore ${file} --delete-others`)
+  const question = await onTerminal(`restore ${file} --delete-others --with-users`)
   expect(question).toMatch(/has \d+ keys\. .* will delete 1 key not found in the backup\. /)
   expect(question).toMatch(/revoked since: ada, eve\. .*auth recover"\. Continue\? .*exit 1$/s)
-  const onlyKeys = await onTerminal(`restore ${file} --prefix ''`, 'y')
+  const onlyKeys = await onTerminal(`restore ${file}`, 'y')
   expect(onlyKeys).toMatch(/restored \d+ keys? as of .*exit 0$/s)
-  expect(onlyKeys).not.toContain('users')
+  expect(onlyKeys).not.toMatch(/These users|and the users/)
 })
 
 test('history 0 and replicas 1 ask if they delete something', async () => {

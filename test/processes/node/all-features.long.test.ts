@@ -210,7 +210,6 @@ test('the backup is restored into a new cluster, with the users', async () => {
   await cluster.stop()
   await restored.start(1)
   await restored.keymesh(`restore ${changes}`)
-  await restored.keymesh('auth enable')
   restored.token = cluster.token
   await restored.keymesh('table check')
   await restored.keymesh('files check')

@@ -16,7 +16,7 @@ import { promote } from '../../../src/layers/sealed-cluster/promote.ts'
 import { follow } from '../../../src/layers/standby/follow.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
-import { tokenOf } from '../../support/server/users.ts'
+import { tokenOf, USERS } from '../../support/server/users.ts'
 import { SecuredCluster } from '../access/secured-cluster.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
 import { backUp, startPair } from './fixture.ts'
@@ -63,6 +63,24 @@ test('where tokens are required, only an admin follows and switches', async () =
   expect(await world.finish(ended)).toBe('promoted')
   expect(await world.finish(connect(west, 'edith').kv.increment('n'))).toMatchObject({ value: 3 })
   await expect(world.finish(editor.kv.increment('n'))).rejects.toThrow('is a standby')
+})
+
+test('a standby requires tokens once its source does', async () => {
+  const east = new SecuredCluster('later east', { history: FULL_HISTORY })
+  const west = new SecuredCluster('later west')
+  const world = new World(east, west)
+  for (const site of [east, west]) site.change({ type: 'user import', policy: USERS })
+  await world.run(1_000)
+  const [source, target] = [connect(east, 'root'), connect(west, 'root')]
+  await world.run(500)
+  const seen = new Set<string>()
+  world.spawn(follow(source, target, { onEvent: ({ type }) => void seen.add(type) }))
+  await world.until(() => seen.has('moment'))
+  const isEnabled = () => west.servers.every(({ access }) => access.isEnabled)
+  expect(isEnabled()).toBe(false)
+  expect(east.change({ type: 'auth enable', now: 0 })).toBe('')
+  await world.run(3_000)
+  expect(isEnabled()).toBe(true)
 })
 
 test("a copy that would change the permissions of the standby's own user is refused", async () => {

@@ -2,7 +2,6 @@
 #   keymesh cluster set history 24h
 # To survive the loss of the site, replace the directory below with s3://BUCKET/FOLDER, and put the
 # AWS_ variables into cluster/deploy/secrets/aws.env.
-# With options/users, pass this file last, because both set the command, and add --with-users here.
 
 services:
   backup:

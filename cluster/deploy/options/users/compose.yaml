@@ -5,8 +5,6 @@
 
 services:
   backup:
-    command:
-      [backup, --every, 1h, --full-every, 1d, --keep, "48", --with-users, /var/backups/keymesh]
     environment:
       KEYMESH_TOKEN_FILE: /run/secrets/backup.token
       KEYMESH_SEED: node-1:7201,node-2:7201,node-3:7201

@@ -46,6 +46,3 @@ patches:
             volumes:
               - name: backup
                 secret: { secretName: keymesh-backup, defaultMode: 0440 }
-  - target: { kind: StatefulSet, name: keymesh-backup }
-    patch: |-
-      - { op: add, path: /spec/template/spec/containers/0/args/-, value: --with-users }

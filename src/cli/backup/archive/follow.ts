@@ -80,13 +80,11 @@ class Report {
   }
 
   add(event: ArchiveEvent): void {
-    const { values, connection } = this.#invocation
+    const { connection } = this.#invocation
     const { type } = event
     switch (event.type) {
-      case 'full': {
-        const report = { ...event, hasUsers: values.get('withUsers') === true }
-        return this.#print({ type, ...reportJson(report) }, reportLine(report))
-      }
+      case 'full':
+        return this.#print({ type, ...reportJson(event) }, reportLine(event))
       case 'saving':
         if (event.keys < event.total && !connection.isQuiet && this.#isDue(type, BATCH_MS))
           printMessage(`saving a full backup: ${Math.floor((100 * event.keys) / event.total)}%`)

@@ -16,8 +16,8 @@ import { printMessage } from '../../output.ts'
 import { formatCount, withProgress } from '../../progress.ts'
 import type { CommandResult, Invocation } from '../../result.ts'
 import { kebab } from '../../settings.ts'
-import { restoreUsers } from '../restore.ts'
 import { targetOf } from '../target.ts'
+import { planAccess, restoreAccess } from '../users.ts'
 import { isUrl, openStore } from './location.ts'
 import { ReadCache } from './read-cache.ts'
 import { checkTarget, NOT_EMPTY } from './restore-target.ts'
@@ -54,6 +54,8 @@ export async function restoreArchive(invocation: Invocation): Promise<CommandRes
       throw new InvalidOptions(
         `--with-users: ${listing.archive.location} was written without users`
       )
+    const saved = { source: listing.cluster, encoded: plan.users, isLatest: plan.hasLatestUsers }
+    const access = await planAccess(router, invocation, saved)
     if (earlier === undefined) await restoreKeys(target, plan, total, invocation)
     else if (earlier.stamp === plan.stamp) await promote(target, { epoch: earlier.epoch })
     else {
@@ -61,11 +63,11 @@ export async function restoreArchive(invocation: Invocation): Promise<CommandRes
       throw refusal(`${NOT_EMPTY}; they are from ${moment}. To finish that restore, omit --at`)
     }
     try {
-      if (plan.users) await restoreUsers(router, plan.users, { ...connection, timeoutMs })
+      await restoreAccess(router, invocation, access)
     } catch (error) {
       throw incomplete('restore', error, signal, USERS_REMEDY)
     }
-    return resultOf(plan, at, earlier !== undefined)
+    return resultOf(plan, at, earlier !== undefined, access.hasUsers)
   })
 }
 
@@ -106,8 +108,13 @@ function readOptions({ values }: Invocation): At | undefined {
   return time.at
 }
 
-function resultOf(plan: ArchivePlan, at: At | undefined, hadKeys: boolean): CommandResult {
-  const { listing, stamp, users } = plan
+function resultOf(
+  plan: ArchivePlan,
+  at: At | undefined,
+  hadKeys: boolean,
+  users: boolean
+): CommandResult {
+  const { listing, stamp } = plan
   const [keys, changes] = hadKeys ? [0, 0] : [plan.full.keys, plan.changes]
   const [time, cursor] = [timeIn(listing, stamp), cursorIn(listing, stamp)]
   const exact = at === undefined || stamp === stampIn(listing, at)
@@ -117,7 +124,7 @@ function resultOf(plan: ArchivePlan, at: At | undefined, hadKeys: boolean): Comm
       formatCount(changes, 'later change')
   const line = `${work}${users ? ', with the users,' : ''} as of ${time}`
   return {
-    json: () => ({ keys, changes, users: users !== undefined, time, cursor, exact }),
+    json: () => ({ keys, changes, users, time, cursor, exact }),
     plain: () => (exact ? line : `${line}, the last moment that the archive has before --at`)
   }
 }

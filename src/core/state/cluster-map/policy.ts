@@ -1,5 +1,6 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import {
+  adminsOf,
   EMPTY_POLICY,
   IDENTITY_KEYS_MAX,
   isExpired,
@@ -159,11 +160,6 @@ function withUserFields(policy: Policy, named: Named, fields: Partial<User>): Po
     user.name === named.name ? { ...user, ...fields } : user
   )
   return refuseMissing('user', users, named) ?? { ...policy, users }
-}
-
-function adminsOf({ roles, users }: Policy): readonly User[] {
-  const adminRoles = new Set(roles.filter(({ admin }) => admin).map(({ name }) => name))
-  return users.filter((user) => user.roles.some((role) => adminRoles.has(role)))
 }
 
 const memberIds = ({ nodes }: ClusterMap): readonly string[] =>
