@@ -25,7 +25,10 @@ export function addFeatures(
     databaseSizes: () => redis.databaseSizes,
     reportQueues: queues.statistics.report.bind(queues.statistics)
   }
-  const features = { redis, inspection: new InspectionFeature(server, sources, process), queues }
-  server.features.push(...Object.values(features))
-  return features
+  const inspection = new InspectionFeature(server, sources, process)
+  server.features = {
+    parts: [redis, inspection, queues],
+    handlers: { ...redis.requests, ...inspection.requests, ...queues.requests }
+  }
+  return { redis, inspection, queues }
 }

@@ -5,7 +5,7 @@ import type { NodeServer } from '../../core/server/node.ts'
 import { EventLog } from '../../core/server/recording/events.ts'
 import { TrafficHistory } from '../../core/server/recording/traffic.ts'
 import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
-import type { Feature } from '../../core/server/requests/feature.ts'
+import type { Feature, FeatureHandlers } from '../../core/server/requests/feature.ts'
 import type { Reporter } from './node/reporter.ts'
 import type { NodeProcess, ReporterDeps } from './ports.ts'
 
@@ -86,34 +86,29 @@ export class InspectionFeature implements Feature {
     this.#reporter ??= new Reporter(this.deps)
   }
 
-  serve(active: ActiveRequest): boolean {
-    const { kind } = active.request
-    if (kind === 'usage') active.respond(ok(0, this.#usage()))
-    else if (kind === 'inspect' || kind === 'sizes' || kind === 'partition-usage')
-      this.#report(active)
-    else return false
-    return true
-  }
+  readonly requests = {
+    usage: (active) => active.respond(ok(0, this.#usage())),
+    sizes: (active) => this.#report(active, (reporter) => reporter.serveSizes(active)),
+    'partition-usage': (active) =>
+      this.#report(active, (reporter) => reporter.servePartitionUsage(active)),
+    inspect: (active) => {
+      const { body } = active.request
+      if (body.length === 0) active.respond(ok(0, body))
+      else this.#report(active, (reporter) => reporter.serve(body, active))
+    }
+  } satisfies Partial<FeatureHandlers>
 
   #usage(): Uint8Array {
     const keys = this.deps.requests.keys.busiest(this.deps.clock.monotonic())
     return USAGE_REPORT.encode({ users: this.#node.access.counters.all, keys })
   }
 
-  #report(active: ActiveRequest): void {
+  #report(active: ActiveRequest, serve: (reporter: Reporter) => void): void {
     if (this.deps.nodeReplicas.isStopped) return
-    const { kind, body } = active.request
-    if (kind === 'inspect' && body.length === 0) active.respond(ok(0, body))
-    else if (this.#reporter === undefined) this.#loadAndReport(active)
-    else if (kind === 'sizes') this.#reporter.serveSizes(active)
-    else if (kind === 'partition-usage') this.#reporter.servePartitionUsage(active)
-    else this.#reporter.serve(body, active)
-  }
-
-  #loadAndReport(active: ActiveRequest): void {
+    if (this.#reporter !== undefined) return serve(this.#reporter)
     const { timers } = this.deps
     this.load().then(
-      () => timers.soon(() => this.#report(active)),
+      () => timers.soon(() => this.#report(active, serve)),
       (error: unknown) => {
         const message = `the node cannot load its code for reports: ${errorMessage(error)}`
         timers.soon(() => active.respond(rejected('internal', message)))

@@ -6,7 +6,7 @@ import type { Replica } from '../../core/replication/replica.ts'
 import { decodeOrReject, ok, rejected } from '../../core/replication/replies.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import type { ActiveRequest } from '../../core/server/requests/active-request.ts'
-import type { Feature } from '../../core/server/requests/feature.ts'
+import type { Feature, FeatureHandlers } from '../../core/server/requests/feature.ts'
 import { usageOf } from '../../core/server/shares/shares.ts'
 import { runUnlessDamaged } from '../../core/state/rows/damage.ts'
 import { keyText } from '../../core/state/rows/row-keys.ts'
@@ -47,21 +47,19 @@ export class QueueFeature implements Feature {
     this.statistics = new QueueStatistics(node)
   }
 
-  serve(active: ActiveRequest, replica: Replica | undefined): boolean {
-    if (active.request.kind === 'queues') {
+  readonly requests = {
+    queues: (active) => {
       const report = this.statistics.report(REPORTED_QUEUES_MAX)
-      active.respond(
-        ok(0, NODE_QUEUE_REPORT.encode({ ...report, groups: this.statistics.ledGroups }))
-      )
-      return true
-    }
-    if (active.request.kind !== 'await-jobs' || replica === undefined) return false
+      const groups = this.statistics.ledGroups
+      active.respond(ok(0, NODE_QUEUE_REPORT.encode({ ...report, groups })))
+    },
+    'await-jobs': (active, replica) => this.#awaitJobs(active, replica)
+  } satisfies Partial<FeatureHandlers>
+
+  #awaitJobs(active: ActiveRequest, replica: Replica): void {
     const request = decodeOrReject(active.request.body, JOB_REQUEST.decode, active)
-    if (request === undefined) return true
-    if (!replica.mayServe || this.#node.stopping) {
-      active.respond(replica.notLeader())
-      return true
-    }
+    if (request === undefined) return
+    if (!replica.mayServe || this.#node.stopping) return active.respond(replica.notLeader())
     const { principal } = active.request
     const refusal = this.#shareRefusal(replica, request.prefix, principal)
     const queue = refusal ? undefined : this.#queueOf(replica, request.prefix, principal)
@@ -75,7 +73,6 @@ export class QueueFeature implements Feature {
       queue.polledAt = this.#node.deps.clock.monotonic()
       queue.dispatcher.poll(request.countMax, active, queue.polledAt)
     }
-    return true
   }
 
   tick(now: number): void {

@@ -125,6 +125,26 @@ test('writes that wait for a second attempt delay no other partition', () => {
   expect([pending.reply, pending.wait()]).toEqual([undefined, 1])
 })
 
+test("a visitor cannot release another's lock while writes wait for a second attempt", () => {
+  const [cluster, redis] = start('postponed visitor', 0)
+  const lock = { key: utf8('{redis:0}lock'), isInternal: false }
+  const mode = { shared: false, wait: false, owner: '', ttlMs: 60_000 }
+  const acquire = { type: 'acquire', ...lock, ...mode } as const
+  const grant = call(cluster, { kind: 'mutate-lock', operation: acquire })
+  if (!('result' in grant && grant.result.type === 'granted')) expect.fail('no lock')
+  redis.send(slow("for i = 1, 9 do redis.call('get', 'k' .. i) end return 1"))
+  cluster.run(80)
+  homeLeader(cluster).leader.workerDelayMs = 3_000
+  call(cluster, put('{redis:0}large', LARGE))
+  cluster.run(200)
+  const operation = { type: 'release', ...lock, token: grant.result.token } as const
+  const options = { timeoutMs: 10_000, principal: 'shop/visitor' }
+  const outcome = awaitResult(cluster, (done) =>
+    cluster.nodes[0]?.server?.localClient.call({ kind: 'mutate-lock', operation }, options, done)
+  )
+  expect(outcome).toMatchObject({ failure: { message: expect.stringContaining('its own locks') } })
+})
+
 test.each(['Redis', 'the client'])('reads by %s wait for an expiry on their own', (sender) => {
   const [cluster, redis] = start('paused', 6_000)
   redis.run('set cached x px 1500')

@@ -4,6 +4,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { Transport } from '../../../src/base/transport/transport.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import { NodeServer } from '../../../src/core/server/node.ts'
+import { addFeatures } from '../../../src/node/features.ts'
 import { Lifecycle } from '../../../src/node/lifecycle.ts'
 import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
 import { SimulatedNetwork } from '../../../src/testing/simulation/network.ts'
@@ -73,6 +74,7 @@ class SingleNode {
       onRemoved: (reason) => this.lifecycle.stopAfterRemoval(reason),
       fatal: (fault, exitCode) => this.lifecycle.fail(fault, exitCode)
     })
+    addFeatures(this.server, () => {})
     this.server.start()
     this.lifecycle.attach(this.server)
   }

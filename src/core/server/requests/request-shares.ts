@@ -85,15 +85,6 @@ export class RequestShares {
     }
   }
 
-  admits(active: ActiveRequest, replica: Replica): boolean {
-    const { kind, principal } = active.request
-    if (!replica.isLeader) return true
-    if (kind === 'mutate') return this.#admitsMutation(active, replica)
-    if (kind === 'await-grant') return this.#admitsLockWait(active, replica)
-    if (principal === '' || replica.group === SYSTEM_GROUP) return true
-    return kind !== 'lock-set' || this.#admitsPessimisticLock(active, replica)
-  }
-
   admitsPoll(active: ActiveRequest): boolean {
     const { principal, body } = active.request
     if (principal === '') return true
@@ -117,7 +108,8 @@ export class RequestShares {
     return this.#grant(active, [{ usage, count, pending: this.#waiting }, ...ofPartition])
   }
 
-  #admitsLockWait(active: ActiveRequest, replica: Replica): boolean {
+  admitsLockWait(active: ActiveRequest, replica: Replica): boolean {
+    if (!replica.isLeader) return true
     const count = Math.max(1, entriesFor(active.bytes, LOCK_WAIT_BYTES_MAX, LOCK_WAITS_MAX))
     const usage: Usage = {
       table: 'waiting requests',
@@ -129,11 +121,11 @@ export class RequestShares {
     return this.#grant(active, [{ usage, count, pending: this.#lockWaits }, ofPartition])
   }
 
-  #admitsMutation(active: ActiveRequest, replica: Replica): boolean {
+  admitsMutation(active: ActiveRequest, replica: Replica): boolean {
+    if (!replica.isLeader) return true
     if (this.#needsSessionOfNodes(active, replica)) return this.#refuse(active, TOO_MANY_CLIENTS)
     const { request, from } = active
-    const hasShare = request.principal !== '' && replica.group !== SYSTEM_GROUP
-    if (hasShare && !this.#admitsCommand(active, replica)) return false
+    if (hasShare(request, replica) && !this.#admitsCommand(active, replica)) return false
     if (isCrowded(replica.state))
       this.#eviction.onCommand(replica, request, this.#deps.callerOf(from))
     return true
@@ -185,7 +177,8 @@ export class RequestShares {
       .filter(({ hasState }) => hasState)
   }
 
-  #admitsPessimisticLock(active: ActiveRequest, replica: Replica): boolean {
+  admitsPessimisticLock(active: ActiveRequest, replica: Replica): boolean {
+    if (!hasShare(active.request, replica)) return true
     const request = decodeOrReject(active.request.body, PESSIMISTIC_LOCK_REQUEST.decode, active)
     if (request === undefined) return false
     if (request.type !== 'acquire' || replica.pessimisticLocks.find(request) !== undefined)
@@ -234,14 +227,17 @@ export class RequestShares {
 }
 
 /** The command to propose for an admitted request. An `acquire` gets the request's principal. */
-export function commandOf({ body, principal }: Request, replica: Replica): Uint8Array {
-  if (principal === '' || operationTypeOf(body) !== 'acquire') return body
-  const isPartitionLeader = replica.isLeader && replica.group !== SYSTEM_GROUP
-  if (!isPartitionLeader) return body
+export function commandOf(request: Request, replica: Replica): Uint8Array {
+  const { body, principal } = request
+  if (!hasShare(request, replica) || operationTypeOf(body) !== 'acquire') return body
   const command = decodeCommand(body)
   const operation = { ...command.operation, principal }
   return encodeCommand({ ...command, operation })
 }
+
+/** Only the leader of a partition counts shares, and only those of users and visitors. */
+const hasShare = ({ principal }: Request, replica: Replica): boolean =>
+  principal !== '' && replica.isLeader && replica.group !== SYSTEM_GROUP
 
 const pollsFor = (groups: number): number => entriesFor(groups, WATCHED_GROUPS_MAX, POLLS_MAX)
 
