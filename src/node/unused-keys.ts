@@ -10,6 +10,7 @@ import { internalsOf } from '../client/calls/internals.ts'
 import { isTemporary } from '../client/calls/promises.ts'
 import { bytes } from '../client/codecs/codecs.ts'
 import { MARKER, markerOf } from '../client/keys/claim-prefix.ts'
+import { isCopiedStore } from '../client/keys/copy-cursors.ts'
 import { endAbandonedUploads } from '../layers/files/abandoned-uploads.ts'
 import { collectAll } from '../layers/files/collector.ts'
 import { LAYOUT as FILES } from '../layers/files/layout.ts'
@@ -42,7 +43,7 @@ interface Search {
  * files and of ended or abandoned uploads, and the keys of tables and indexes whose drop was
  * interrupted. It retries temporary
  * failures until `signal` is aborted. Resolves with false if it has logged any other failure.
- * It does nothing in a standby, which gets these deletions from its source.
+ * It does nothing in a standby or a copy, which gets these deletions from its source.
  */
 export async function deleteUnusedKeys(
   client: KeyMesh,
@@ -81,6 +82,7 @@ async function findStores({ kv, call }: Job, search: Search, start: Uint8Array):
 
 /** Resolves with false if another collector is still working in the store. */
 async function cleanStore({ kv, call }: Job, prefix: string): Promise<boolean> {
+  if (await isCopiedStore(kv.namespace(prefix), call)) return true
   const value = await kv.get(prefix + MARKER, call)
   const marker = value && utf8Text(value)
   if (marker === markerOf(FILES)) {

@@ -1,6 +1,7 @@
 import { BACKUP_CODECS } from './backup/operation.ts'
 import { BARRIER_CODECS } from './barrier.ts'
 import { CLUSTER_CODEC } from './cluster-operation.ts'
+import { COPY_TARGET_CODECS } from './copy-target.ts'
 import { HISTORY_CODECS } from './history-operation.ts'
 import { IDEMPOTENT_REQUEST } from './idempotency.ts'
 import { HEX_ID } from './ids.ts'
@@ -25,6 +26,7 @@ export const INTERNAL_CODECS = {
   ...BACKUP_CODECS,
   ...BARRIER_CODECS,
   ...SEAL_CODECS,
+  ...COPY_TARGET_CODECS,
   ...HISTORY_CODECS,
   ...LOG_CODECS,
   'change-cluster': CLUSTER_CODEC,

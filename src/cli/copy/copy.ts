@@ -5,16 +5,23 @@ import { RETRY_MS } from '../../base/protocol/timing.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import { isTemporary } from '../../client/calls/promises.ts'
 import type { CopyProgress } from '../../layers/copy/api.ts'
-import { copy } from '../../layers/copy/copy.ts'
+import { copy, endCopy } from '../../layers/copy/copy.ts'
 import { errorIn, type Role } from '../../layers/copy/endpoint.ts'
-import { checkPrefix } from '../../layers/copy/prefixes.ts'
+import { checkPrefix, quote } from '../../layers/copy/prefixes.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import type { ConnectionSettings } from '../client-settings.ts'
 import { withClient } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import { writeStdout } from '../output.ts'
-import { type Invocation, STREAMED, type StreamedResult, toCommandFailure } from '../result.ts'
-import { readCredentials } from '../settings.ts'
+import {
+  type CommandResult,
+  doneWith,
+  type Invocation,
+  STREAMED,
+  type StreamedResult,
+  toCommandFailure
+} from '../result.ts'
+import { kebab, readCredentials } from '../settings.ts'
 
 const RECONNECT_MS = RETRY_MS
 const REPORT_MS = 10_000
@@ -24,17 +31,16 @@ interface Observer {
   readonly onProgress: (progress: CopyProgress) => void
 }
 
-export async function copyCommand(invocation: Invocation): Promise<StreamedResult> {
+export async function copyCommand(invocation: Invocation): Promise<CommandResult | StreamedResult> {
   const { values, connection } = invocation
+  if (values.get('end') === true) return await endCommand(invocation)
   if (!values.has('prefix') || !values.has('to'))
     throw new InvalidOptions('specify the keys with --prefix, and the target with --to')
-  const prefixOf = (flag: string, text: unknown): Uint8Array =>
-    checkPrefix(parseKeyPart(flag, String(text), values.get('base64url') === true))
   const report = new Report(values.get('json') === true)
   const signal = AbortSignal.any([invocation.signal, report.failed.signal])
   const options = {
-    prefix: prefixOf('--prefix', values.get('prefix')),
-    toPrefix: prefixOf('--to-prefix', values.get('toPrefix') ?? values.get('prefix')),
+    prefix: prefixOf(invocation, 'prefix'),
+    toPrefix: prefixOf(invocation, 'toPrefix'),
     keep: values.get('keep') === true,
     once: values.get('once') === true,
     signal,
@@ -47,6 +53,25 @@ export async function copyCommand(invocation: Invocation): Promise<StreamedResul
   signal.throwIfAborted()
   await report.flush()
   return STREAMED
+}
+
+async function endCommand(invocation: Invocation): Promise<CommandResult> {
+  const { values, signal } = invocation
+  if (!values.has('to') || !(values.has('toPrefix') || values.has('prefix')))
+    throw new InvalidOptions('specify the target with --to, and its keys with --to-prefix')
+  if (values.get('once') === true) throw new InvalidOptions('--end cannot be combined with --once')
+  const prefix = prefixOf(invocation, 'toPrefix')
+  const ended = await withClient(targetOf(invocation), signal, (kv) =>
+    endCopy(kv, { prefix, signal })
+  )
+  const plain = `${ended ? 'ended the' : 'there is no'} copy with the prefix ${quote(prefix)}`
+  return doneWith({ ended }, plain, ended)
+}
+
+/** `--prefix` is the default of `--to-prefix`. */
+function prefixOf({ values }: Invocation, name: 'prefix' | 'toPrefix'): Uint8Array {
+  const text = String(values.get(name) ?? values.get('prefix'))
+  return checkPrefix(parseKeyPart(`--${kebab(name)}`, text, values.get('base64url') === true))
 }
 
 /** The target never gets the token or the key of the source. */

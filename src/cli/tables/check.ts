@@ -1,5 +1,4 @@
 import { Buffer, isUtf8 } from 'node:buffer'
-import { refuseInCopy } from '../../client/keys/copy-cursors.ts'
 import { checkTables } from '../../layers/tables/check/check-tables.ts'
 import { isRepairable, type Problem } from '../../layers/tables/check/problem.ts'
 import { withClient } from '../connection.ts'
@@ -47,8 +46,6 @@ function run(invocation: Invocation): Promise<Report> {
   }
   return withClient(connection, signal, (kv) =>
     withProgress({ label: 'checking', isQuiet: connection.isQuiet }, async (progress) => {
-      if (options.repairs)
-        await refuseInCopy(kv.namespace(options.prefix), 'repair its source', options)
       const report: Report = { rows: 0, found: 0, repaired: 0, undecided: 0, problems: [] }
       const counts = new Map<string, number>()
       const onKey = (key: string): void => {

@@ -1,4 +1,4 @@
-import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { cursorKeyOf } from '../../base/protocol/copy-target.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyMesh } from '../api/api.ts'
 import type { CallOptions } from '../api/key-api.ts'
@@ -7,11 +7,6 @@ import { hasCode, toPromise } from '../calls/promises.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import type { CallOutcome } from '../routing/calls/types.ts'
 import { MARKER, PREFIX_LENGTH_MAX } from './claim-prefix.ts'
-
-/** Cursors are outside the copied keys, where a scan or a store of tables would meet them. */
-export const CURSORS: Uint8Array = utf8('.copy/')
-
-export const cursorKeyOf = (prefix: Uint8Array): Uint8Array => concatBytes([CURSORS, prefix])
 
 interface Reader {
   readonly context: CallContext

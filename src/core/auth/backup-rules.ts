@@ -8,6 +8,7 @@ import {
 } from '../../base/protocol/backup/operation.ts'
 import type { BackupQuery } from '../../base/protocol/backup/query.ts'
 import type { BarrierStep } from '../../base/protocol/barrier.ts'
+import { type CopyTargetStep, cursorKeyOf } from '../../base/protocol/copy-target.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import type { SealStep } from '../../base/protocol/seal.ts'
 import type { Action, Need } from './permissions.ts'
@@ -33,6 +34,7 @@ export function backupAction(
     | BackupQuery
     | BarrierStep
     | SealStep
+    | CopyTargetStep
 ): Action {
   switch (request.type) {
     case 'backup':
@@ -69,6 +71,15 @@ export function backupAction(
       const writes = spans.map((span): Need => ({ permission: 'write', span }))
       const category = request.step === 'raise' ? 'write' : 'other'
       return { call: 'restore', category, needs: [ADMIN, ...writes] }
+    }
+    case 'copy-target': {
+      const { step, target } = request
+      const needs: readonly Need[] = [
+        { permission: 'write', span: spanOfPrefix(target.prefix) },
+        { permission: 'write', key: cursorKeyOf(target.prefix) }
+      ]
+      const category = step === 'check' ? 'other' : 'write'
+      return { call: `${step} copy`, category, needs, excludesVisitors: true }
     }
     case 'restore': {
       const writes = request.records.map(({ key }): Need => ({ permission: 'write', key }))

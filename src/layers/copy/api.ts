@@ -35,3 +35,11 @@ export type CopyProgress =
   | { readonly type: 'gap'; readonly changes: number; readonly time: number }
   /** An attempt has failed, and another follows. */
   | { readonly type: 'waiting'; readonly changes: number; readonly error: KeyMeshError }
+
+/** Options of `endCopy`. */
+export interface EndCopyOptions {
+  /** The prefix of the copy in the target. It follows the namespace of the client. */
+  readonly prefix: Key
+  /** Aborts the call, which can be repeated. */
+  readonly signal?: AbortSignal | undefined
+}

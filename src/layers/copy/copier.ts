@@ -41,6 +41,8 @@ import { fitsTransaction, fold, piecesOf, type Update, writesOf } from './update
  * 2. The cursor says `complete` only while the target shows a moment of the source.
  * 3. The cursor names its source, and what the copier has seen of it. Another source, or one that
  *    has lost changes (rollback.ts), is refused instead of being mixed with the copy.
+ * 4. The nodes refuse others' writes to the target (protection.ts). If they ever did not, the
+ *    cursor asks for a scan before the protection is restored.
  *
  * The first copy is a scan because a scan can continue after any outage, unlike a snapshot or the
  * feed's own load. So a link that keeps failing still gets the copy through.
@@ -112,6 +114,10 @@ export class Copier {
     const range = await this.#checkNoRollback()
     if (this.#options.once) this.#goal ??= range.now
     this.#position = position ?? this.#startOver(range)
+    await this.#target.ensureProtected(() => {
+      const at = this.#position.scan?.at ?? range.now
+      return this.#write([], { scan: { at, start: '' } }, true)
+    })
     do {
       try {
         await this.#advance()
@@ -188,12 +194,16 @@ export class Copier {
     return { stamp, written: 0, completeAt: 0, scan: { at: now, start: '' } }
   }
 
-  async #write(updates: readonly Update[], advance: Partial<Position>): Promise<void> {
+  async #write(
+    updates: readonly Update[],
+    advance: Partial<Position>,
+    isUrgent = false
+  ): Promise<void> {
     const { keep, runtime } = this.#options
     const position = { ...this.#position, ...advance }
     const folded = fold(updates, keep)
     const time = await this.#sourceTime()
-    if (folded.length > 0 || this.#mustSave(position)) {
+    if (isUrgent || folded.length > 0 || this.#mustSave(position)) {
       const promotedAt = await this.#from.requireOpen()
       position.completeAt = Math.max(position.completeAt, promotedAt)
       const rules = { prefix: this.#to.prefix, keep, time }

@@ -5,10 +5,11 @@ import { internalsOf } from '../../client/calls/internals.ts'
 import { followsAbort, hasCode } from '../../client/calls/promises.ts'
 import { awaitMap } from '../../client/keys/scan.ts'
 import { outsideTransactions } from '../../client/operations/callback-context.ts'
-import type { CopyOptions } from './api.ts'
+import type { CopyOptions, EndCopyOptions } from './api.ts'
 import { Copier } from './copier.ts'
 import { Endpoint } from './endpoint.ts'
 import { checkPrefix } from './prefixes.ts'
+import { release } from './protection.ts'
 
 const CONNECT_RETRY_MS = 500
 
@@ -16,6 +17,7 @@ const CONNECT_RETRY_MS = 500
  * Copies the keys with a prefix to another cluster, and follows their changes until `signal` aborts
  * or a client closes. It waits while a cluster is unreachable, and resumes from a cursor in the
  * target. Rejects with `invalid_argument` if the target has other data. The source needs history.
+ * The target refuses others' writes to the copied keys until `endCopy`.
  * @example
  * await copy(edge, centre, { prefix: 'out/', toPrefix: 'site/7/', signal })
  */
@@ -57,6 +59,24 @@ export async function copy<V, W>(
   } finally {
     for (const { watches } of clients) watches.delete(watch)
   }
+}
+
+/**
+ * Ends a copy, so that its keys in the target become writable. Stop its copiers first. Resolves
+ * with false if the target has no copy with exactly this prefix.
+ * @example
+ * await endCopy(centre, { prefix: 'site/7/' })
+ */
+export async function endCopy<V>(target: KeyMesh<V>, options: EndCopyOptions): Promise<boolean> {
+  const client = internalsOf(target, 'endCopy')
+  client.checkOpen()
+  checkNames(options, ['prefix', 'signal'])
+  if (options.prefix === undefined) throw invalid('endCopy needs the option "prefix"')
+  const prefix = checkPrefix(client.namespace.range({ prefix: options.prefix }).prefix)
+  const signal = checkSignal(options.signal) ?? new AbortController().signal
+  const endpoint = new Endpoint('target', client, prefix, signal)
+  await awaitMap(client.context, endpoint)
+  return await release(endpoint)
 }
 
 /** Like a copier, it outlasts an outage. */

@@ -1,2 +1,2 @@
-export type { CopyOptions, CopyProgress } from './api.ts'
-export { copy } from './copy.ts'
+export type { CopyOptions, CopyProgress, EndCopyOptions } from './api.ts'
+export { copy, endCopy } from './copy.ts'

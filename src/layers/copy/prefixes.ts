@@ -1,7 +1,7 @@
 import { startsWith, utf8 } from '../../base/protocol/bytes.ts'
+import { CURSORS } from '../../base/protocol/copy-target.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { PREFIX_LENGTH_MAX } from '../../client/keys/claim-prefix.ts'
-import { CURSORS } from '../../client/keys/copy-cursors.ts'
 
 const REDIS_PREFIXES = ['redis:', '{redis:'].map(utf8)
 

@@ -1,23 +1,25 @@
 import { assert } from '../../base/platform/assert.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
+import { COPIER_BARRIER, cursorKeyOf } from '../../base/protocol/copy-target.ts'
 import { type Failure, failure, invalid, type OrFailure } from '../../base/protocol/errors.ts'
 import type { DataOperation } from '../../base/protocol/key-operation.ts'
 import type { Work } from '../../base/protocol/transaction.ts'
-import { toPromise } from '../../client/calls/promises.ts'
-import { cursorKeyOf, findCopyCursor } from '../../client/keys/copy-cursors.ts'
+import { hasCode, toPromise } from '../../client/calls/promises.ts'
+import { findCopyCursor } from '../../client/keys/copy-cursors.ts'
 import { TransactionRetries } from '../../client/operations/transactions/transaction-retries.ts'
 import { keyModesOf } from '../../client/operations/transactions/transaction-steps.ts'
 import { toBytes } from '../../client/redis/byte-string.ts'
 import { type CopyIdentity, type Cursor, decodeCursor, encodeCursor } from './cursor.ts'
 import type { Endpoint } from './endpoint.ts'
 import { quote } from './prefixes.ts'
+import { canProtect, isProtected, protect, release } from './protection.ts'
 import { bytesOf } from './updates.ts'
 
 type CommitOutcome = OrFailure<{ readonly revision: number }>
 
 const AFTER_PREFIX = Uint8Array.of(0)
-const END_OTHER_COPY = 'stop the other copy and delete its cursor'
 const MOVED = failure('contention', 'another copier has moved the cursor')
+const UPGRADED = failure('unavailable', 'the cluster was upgraded, and can now protect the copy')
 
 /** Writes steps together with the cursor, and refuses a target that belongs to something else. */
 export class Target {
@@ -26,8 +28,8 @@ export class Target {
   readonly #key: Uint8Array
   /** Each commit checks it, so neither a second copier nor a late commit can repeat a step. */
   #revision = 0
-  /** Overlapping copies that start together see each other only after their first commits. */
-  #isAlone = false
+  /** Whether the nodes refuse others' writes. Those of an older cluster version cannot. */
+  #protection: 'unknown' | 'unsupported' | 'complete' = 'unknown'
 
   constructor(endpoint: Endpoint, source: CopyIdentity) {
     this.#endpoint = endpoint
@@ -58,20 +60,40 @@ export class Target {
     return cursor
   }
 
+  /**
+   * Protects a copy that has a cursor, but was made by an earlier release, restored, or taken over
+   * from a standby. Others may have written to it, so `requestScan` first records that in the
+   * cursor.
+   */
+  async ensureProtected(requestScan: () => Promise<void>): Promise<void> {
+    if (this.#protection === 'complete') return
+    this.#protection = canProtect(this.#endpoint) ? 'unknown' : 'unsupported'
+    if (this.#protection === 'unsupported' || !this.hasCursor) return
+    if (!(await isProtected(this.#endpoint, this.#source.keep))) {
+      await requestScan()
+      await protect(this.#endpoint, this.#source.keep)
+    }
+    this.#protection = 'complete'
+  }
+
   async commit(
     writes: readonly DataOperation[],
     cursor: Omit<Cursor, 'source'>,
     time: number
   ): Promise<void> {
-    if (!this.hasCursor) await this.#checkUnused()
-    else if (!this.#isAlone) await this.#checkNoOverlap()
+    const hasBarrier = canProtect(this.#endpoint)
+    if (hasBarrier && this.#protection === 'unsupported') throw this.#endpoint.errorOf(UPGRADED)
+    if (!this.hasCursor) await this.#claim()
     const { context, signal, rethrow } = this.#endpoint
     const value = encodeCursor({ source: this.#source, ...cursor }, time)
     const work: Work = {
       checks: [{ type: 'revision', key: this.#key, revision: this.#revision }],
       writes: [{ type: 'put', key: this.#key, value }, ...writes]
     }
-    const loop = new TransactionRetries(context, this.#endpoint.timeoutFor(bytesOf(writes)))
+    const loop = new TransactionRetries(context, {
+      ...this.#endpoint.timeoutFor(bytesOf(writes)),
+      barrier: hasBarrier ? COPIER_BARRIER : undefined
+    })
     const { revision } = await toPromise<CommitOutcome>(signal, (done) => commit(loop, work, done))
       .finally(() => loop.end())
       .catch(rethrow)
@@ -79,12 +101,24 @@ export class Target {
   }
 
   /** Rejects with the problem, unless the writes of another copier may have caused it. */
-  async refuse(problem: string, remedy?: string): Promise<never> {
+  async refuse(problem: string): Promise<never> {
     await this.#endpoint.requireOpen()
     const [record] = await this.#endpoint.read([this.#key])
     throw (record?.revision ?? 0) === this.#revision
-      ? this.#refusal(problem, remedy)
+      ? this.#refusal(problem)
       : this.#endpoint.errorOf(MOVED)
+  }
+
+  /** Checks twice: to lock no other program out, and to find what it has written in between. */
+  async #claim(): Promise<void> {
+    await this.#checkUnused()
+    if (this.#protection === 'unsupported') return
+    await protect(this.#endpoint, this.#source.keep)
+    await this.#checkUnused().catch(async (error: unknown) => {
+      if (hasCode(error, 'invalid_argument')) await release(this.#endpoint)
+      throw error
+    })
+    this.#protection = 'complete'
   }
 
   async #checkUnused(): Promise<void> {
@@ -100,15 +134,13 @@ export class Target {
     ])
     const cursor = inner ?? outer
     if (cursor !== undefined)
-      await this.refuse(`overlaps the copy with the cursor ${quote(cursor)}`, END_OTHER_COPY)
-    this.#isAlone = this.hasCursor
+      await this.refuse(`overlaps the copy with the cursor ${quote(cursor)}`)
   }
 
-  #refusal(
-    problem: string,
-    remedy = `delete its keys and ${quote(this.#key)} to start over`
-  ): Error {
-    const reset = this.hasCursor ? `, or ${remedy}` : ''
+  #refusal(problem: string): Error {
+    const reset = this.hasCursor
+      ? ', or end the copy with "keymesh copy --end" and delete its keys'
+      : ''
     const subject = `the prefix ${quote(this.#endpoint.prefix)} of the target`
     return invalid(`${subject} ${problem}. Check the options, or copy to another prefix${reset}`)
   }

@@ -1,6 +1,5 @@
 import { ConflictError, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import type { Entry } from '../../client/api/key-api.ts'
-import { refuseInCopy } from '../../client/keys/copy-cursors.ts'
 import { readChunk } from './download.ts'
 import {
   CHUNK_BYTES,
@@ -69,7 +68,6 @@ export class MissingChunkError extends KeyMeshError {
  * because a marked file can still be saved from the collector of an older program.
  */
 export async function* checkStore(store: Store, options: CheckOptions): AsyncGenerator<Problem> {
-  if (options.repairs) await refuseInCopy(store.records, 'repair its source', store.call)
   yield* checkParts(store, options)
   for await (const extents of findExtents(store, options.extentsMax ?? EXTENTS_MAX)) {
     yield* checkOwners(store, extents, options)

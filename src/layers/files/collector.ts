@@ -65,11 +65,9 @@ async function collectDue(store: Store, isImmediate: boolean): Promise<Collected
   for await (const stored of scanMarks(store)) {
     const isDue = (isImmediate && !stored.mark.isOpen) || (await hasExpired(store, stored))
     if (!isDue) continue
-    if (stored.mark.isOpen) {
-      // During an outage, the lease of an upload expires in a copy, although it runs in the source.
-      isCopy ??= await isCopiedStore(store.records, store.call)
-      if (isCopy) continue
-    }
+    // A copy gets its deletions from the source.
+    isCopy ??= await isCopiedStore(store.records, store.call)
+    if (isCopy) break
     marks.push(stored)
     for await (const [id] of extentsOfMark(store, stored)) ids.add(id)
     if (marks.length + ids.size >= BATCH_ITEMS_MAX) await flush()

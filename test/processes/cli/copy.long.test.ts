@@ -28,7 +28,7 @@ async function startSite(sandbox: NodeSandbox, name: string, permissions: string
   return { cluster, address, tokenFile, kv, [Symbol.asyncDispose]: () => kv.close() }
 }
 
-test('a copier without admin rights starts offline, and resumes after a kill', async () => {
+test('a copier without admin rights starts offline, resumes after a kill, and ends', async () => {
   await using sandbox = new NodeSandbox()
   await using edge = await startSite(sandbox, 'edge', '--read out/')
   const permissions = '--read site/7/ --write site/7/ --read .copy/site/7/ --write .copy/site/7/'
@@ -61,4 +61,12 @@ test('a copier without admin rights starts offline, and resumes after a kill', a
   expect(await centre.kv.count({ prefix: 'site/7/' })).toBe(1_007)
   const stderr = expect.stringMatching(/in the target: .*\(forbidden\)/)
   expect(await runCommand(args('site/8/'))).toMatchObject({ code: 2, stderr })
+
+  const overwrite = () => centre.kv.put('site/7/small1', Uint8Array.of(1))
+  await expect(overwrite()).rejects.toMatchObject({ code: 'forbidden' })
+  const end = (prefix: string) => runCommand(['copy', '--end', ...target, '--to-prefix', prefix])
+  expect(await end('site/')).toMatchObject({ code: 2, stderr })
+  expect(await end('site/7/')).toMatchObject({ code: 0 })
+  expect(await end('site/7/')).toMatchObject({ code: 1 })
+  await overwrite()
 }, 240_000)

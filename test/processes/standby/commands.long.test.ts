@@ -124,11 +124,3 @@ test('a chain of backups of a prefix is taken from a following standby', TIMEOUT
   await east.start(`restore ${next}`).exits()
   expect([await east.kv.get('a'), await east.kv.get('ab')]).toEqual([1, 2])
 })
-
-test.each(['table', 'files'])('%s check repairs no copied store', TIMEOUT, async (command) => {
-  const { kv, start } = await startSite()
-  await kv.put('.copy/site/', {})
-  const check = `${command} check --prefix site/store/`
-  expect(await start(`${check} --repair`).exits(2)).toContain('repair its source')
-  await start(check).exits()
-})

@@ -10,7 +10,12 @@ import { BLOCK_BYTES } from '../../../src/core/state/history/blocks.ts'
 import { blockKey } from '../../../src/core/state/rows/row-keys.ts'
 import { differencesOf } from '../../../src/layers/copy/differences.ts'
 import { Endpoint } from '../../../src/layers/copy/endpoint.ts'
-import { type CopyOptions, type CopyProgress, copy } from '../../../src/layers/copy/index.ts'
+import {
+  type CopyOptions,
+  type CopyProgress,
+  copy,
+  endCopy
+} from '../../../src/layers/copy/index.ts'
 import { openFiles } from '../../../src/layers/files/files.ts'
 import { CHUNK_BYTES } from '../../../src/layers/files/layout.ts'
 import { sealAll } from '../../../src/layers/moments/seals.ts'
@@ -264,13 +269,13 @@ test('the time in the cursor advances while the source is idle', () =>
     await Promise.all([centre.close(), copier])
   }))
 
-test('overlapping copies that start together are refused', () =>
+test('of overlapping copies that start together, one is refused', () =>
   withTwo('overlap', async (edge, centre) => {
     await edge.put('out/a', 1)
     const routes = ['site/', 'site//'].map((toPrefix) => ({ ...ONCE, toPrefix }))
     const ends = await Promise.all(routes.map((route) => copy(edge, centre, route).catch(String)))
-    expect(await centre.count({ prefix: '.copy/' })).toBe(2)
-    expect(ends.join()).toMatch(/overlaps the copy.*stop the other copy/)
+    expect(await centre.count({ prefix: '.copy/' })).toBe(1)
+    expect(ends.filter(Boolean)).toEqual([expect.stringContaining('overlaps that of another copy')])
   }))
 
 test('a copy waits for a standby that has its keys, but not yet its cursor', () =>
@@ -296,7 +301,7 @@ test('a copy waits while its source is a standby, and is incomplete up to the pr
     expect(await centre.get(CURSOR)).toMatchObject({ complete: true })
   }))
 
-test('an upload outlasts its lease in a copied store, and deleted files are collected', () =>
+test('an upload outlasts its lease in a copied store, which is collected only once the copy has ended', () =>
   withTwo('files', async (edge, centre) => {
     const source = await openFiles(edge.namespace('out/'), { grace: 4_000 })
     const finish = Promise.withResolvers<void>()
@@ -313,6 +318,8 @@ test('an upload outlasts its lease in a copied store, and deleted files are coll
     finish.resolve()
     await upload
     await copy(edge, centre, ONCE)
+    expect(await errorOf(files.delete('a'))).toMatchObject({ code: 'forbidden' })
+    await endCopy(centre, { prefix: ROUTE.toPrefix })
     await files.delete('a')
     expect(await files.collect({ immediate: true })).toEqual({ chunks: 2 })
   }))
@@ -334,8 +341,9 @@ test('opening copied tables adds no table, column or index until the copy has en
     await openTables(site, more, { migrate: false })
     expect(String(await errorOf(openTables(site, more)))).toContain('the index byB in its source')
     expect(String(await errorOf(openTables(site, { wider })))).toContain('wider in its source')
+    expect(await errorOf(copied.rows.delete({ id: 1 }))).toMatchObject({ code: 'forbidden' })
     expect(await listOf(centre.scan({ keysOnly: true }))).toEqual(before)
-    await centre.delete(CURSOR)
+    await endCopy(centre, { prefix: ROUTE.toPrefix })
     const own = await openTables(site, more)
     expect(await own.rows.find({ where: { b: 3 } })).toEqual({ rows: [row] })
   }))

@@ -10,6 +10,7 @@ import { scaled, seeds } from '../../scale.ts'
 import { CURSOR, contentsOf, listOf, ONCE, ROUTE, withSites } from './sites.ts'
 
 const THREE_NODES = { nodes: 3, replicas: 3, partitions: 4 }
+const SEVERAL_LOGS = { nodes: 4, replicas: 3, partitions: 8 }
 const WRITES = 80
 
 test.each(seeds(scaled(1, 20)))(
@@ -17,7 +18,7 @@ test.each(seeds(scaled(1, 20)))(
   (seed) =>
     withSites(`copy ${seed}`, async (start, runtime) => {
       const source = await start(seed % 2 === 0 ? THREE_NODES : {})
-      const target = await start(seed % 3 === 0 ? {} : THREE_NODES)
+      const target = await start([{}, SEVERAL_LOGS, THREE_NODES][seed % 3])
       const from = await presentOf(target.kv)
       for (let i = 0; i < 10; i++) await write(source.kv)
       const stop = new AbortController()
@@ -37,7 +38,7 @@ test.each(seeds(scaled(1, 20)))(
         while (!(await target.kv.has('site/7/last', { timeout: 60_000 }))) await runtime.sleep(500)
         stop.abort()
       }
-      await Promise.all([load(), ...copiers])
+      await Promise.all([load(), intrude(await target.cluster.connect(), stop.signal), ...copiers])
       await copy(source.kv, target.kv, ONCE)
       expect(await contentsOf(target.kv)).toEqual(await contentsOf(source.kv, ROUTE.prefix))
       expect(await checkStates(source.kv, target.kv, from)).toBeGreaterThan(5)
@@ -55,6 +56,23 @@ async function write(kv: KeyMesh): Promise<void> {
     ])
   } catch (error) {
     if (!isTemporary(error) && !hasCode(error, 'contention')) throw error
+  }
+}
+
+/** Keeps writing to the copy from its first commit on. No such write may succeed. */
+async function intrude(kv: KeyMesh, stop: AbortSignal): Promise<void> {
+  const { runtime } = kv
+  const keyOf = (): string => `${ROUTE.toPrefix}item${Math.floor(runtime.random() * 6)}`
+  for (let isCopied = false; !stop.aborted; await runtime.sleep(runtime.random() * 500)) {
+    try {
+      isCopied ||= await kv.has(CURSOR)
+      if (!isCopied) continue
+      if (runtime.random() < 0.5) await kv.put(keyOf(), 'wrong')
+      else await kv.batch([{ put: `own/${runtime.random()}`, value: 1 }, { delete: keyOf() }])
+      expect.unreachable('the target has accepted a write')
+    } catch (error) {
+      if (!isTemporary(error) && !hasCode(error, 'forbidden')) throw error
+    }
   }
 }
 

@@ -1,3 +1,4 @@
+import type { OperatorChange } from '../../../src/base/protocol/cluster-operation.ts'
 import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { toPromise } from '../../../src/client/calls/promises.ts'
@@ -89,12 +90,16 @@ export async function contentsOf(kv: Pick<KeyMesh, 'scan'>, prefix = ROUTE.toPre
   return contents
 }
 
-export async function withoutHistory(kv: KeyMesh, write: () => Promise<unknown>): Promise<void> {
+export async function change(kv: KeyMesh, operatorChange: OperatorChange): Promise<void> {
   const { context } = internalsOf(kv, 'the test')
+  await toPromise<PlacementStatusOutcome>(undefined, (done) =>
+    changeCluster(context, operatorChange, { timeoutMs: 60_000 }, done)
+  )
+}
+
+export async function withoutHistory(kv: KeyMesh, write: () => Promise<unknown>): Promise<void> {
   const set = async (historyMs: number): Promise<void> => {
-    await toPromise<PlacementStatusOutcome>(undefined, (done) =>
-      changeCluster(context, { type: 'set', settings: { historyMs } }, { timeoutMs: 60_000 }, done)
-    )
+    await change(kv, { type: 'set', settings: { historyMs } })
     await kv.runtime.sleep(1_500)
   }
   await set(0)

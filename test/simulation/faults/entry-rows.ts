@@ -115,6 +115,7 @@ const ROWS_OF = {
   restore: ({ records: all }, at) => ownKeys({ keys: all.map(({ key }) => key) }, at),
   barrier: under(BACKUP_PREFIX),
   seal: under(BACKUP_PREFIX),
+  'copy-target': under(BACKUP_PREFIX),
   evaluate: NO_ROWS,
   'store-batch': (batch, at) => [
     ...ownKeys({ keys: [...batch.reads, ...batch.writes].map(({ key }) => key) }, at),

@@ -205,6 +205,7 @@ export const CASES: {
   ],
   barrier: NO_VALUES,
   seal: NO_VALUES,
+  'copy-target': NO_VALUES,
   'store-batch': [
     redis('append string er', { [STRING]: 'older' }),
     redis('hset hash field7 new', { [HASH]: 'new' })

@@ -6,6 +6,7 @@ import {
 } from '../../../base/protocol/barrier.ts'
 import { compareBytes, startsWith } from '../../../base/protocol/bytes.ts'
 import type { Command, Operation } from '../../../base/protocol/command.ts'
+import { COPIER_BARRIER } from '../../../base/protocol/copy-target.ts'
 import { partsOf } from '../../../base/protocol/operations.ts'
 import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../../base/protocol/redis/databases.ts'
@@ -20,6 +21,7 @@ import {
 } from '../../../base/protocol/seal.ts'
 import { isRangeCheck, type Work } from '../../../base/protocol/transaction.ts'
 import type { Blocked, Transactions } from '../two-phase-commit/transactions.ts'
+import { CopyTargets } from './copy-targets.ts'
 import type { BackupRows, Barrier } from './rows.ts'
 
 /** What a writer is about to do in one partition. */
@@ -52,9 +54,10 @@ const NONE = [] as const
  * A barrier whose lease has run out ends with the first command that it would have stopped. So a
  * holder that was merely slow goes on, unless somebody has written meanwhile.
  *
- * A seal takes the place of all barriers. It has no lease, and also stops locks and expiry.
+ * A seal takes the place of all barriers and copy targets. It has no lease, and also stops locks and expiry.
  */
 export class Barriers {
+  readonly copyTargets: CopyTargets
   readonly #rows: BackupRows
   readonly #time: () => number
 
@@ -62,6 +65,7 @@ export class Barriers {
   constructor(rows: BackupRows, time: () => number) {
     this.#rows = rows
     this.#time = time
+    this.copyTargets = new CopyTargets(rows)
   }
 
   /** Includes those whose lease has run out. */
@@ -97,13 +101,17 @@ export class Barriers {
    * has the returned result.
    */
   admit(command: Command, transactions: Transactions, work?: Work): Result | 'waits' | undefined {
-    const { operation, barrier: own } = command
-    if (own === undefined && this.all.length === 0 && !this.isSealed) return undefined
+    const { operation, barrier } = command
+    const own = barrier === COPIER_BARRIER ? undefined : barrier
+    const isOpen = this.all.length + this.copyTargets.all.length === 0 && !this.isSealed
+    if (own === undefined && isOpen) return undefined
     // A repeated step of two-phase commit gets the answer of the first.
     if (transactions.part(command) ?? transactions.record(command)) return undefined
     if (this.isSealedAgainst(command)) return stopped(operation)
     if (this.isSealed) return undefined
     if (own !== undefined && isSealBarrier(own)) return FENCED
+    // The write was on its way when the copy began. The leader refuses its next attempt.
+    if (this.copyTargets.blockerOf(command, work) !== undefined) return stopped(operation)
     const used = keysUsedBy({ operation, work })
     if (used.keys.length + used.spans.length === 0) return undefined
     if (own !== undefined && !this.all.some(({ id }) => id === own)) {

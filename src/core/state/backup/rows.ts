@@ -12,6 +12,7 @@ import {
   writeVersions
 } from '../../../base/protocol/backup/query.ts'
 import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { COPY_TARGET, type CopyTarget } from '../../../base/protocol/copy-target.ts'
 import { HEX_ID } from '../../../base/protocol/ids.ts'
 import { decodeRecord, HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import {
@@ -77,6 +78,7 @@ export interface Registry {
   staged: readonly StagedPages[]
   barriers: readonly Barrier[]
   seal: StoredSeal
+  copyTargets: readonly CopyTarget[]
 }
 
 /** A row as it was when a backup began and, if it had an intent, as a commit would write it. */
@@ -98,19 +100,25 @@ const BACKUPS = list(anyCount, struct(BACKUP, { rewoundTo: varint }, BACKUP_KIND
 /** The last 16 restores, and the page sets that are being restored. */
 const RESTORES = { restores: list(anyCount, PAST_RESTORE), staged: list(anyCount, STAGED_PAGES) }
 const NO_BARRIERS = { barriers: constant([]), seal: constant(NEVER_SEALED) }
+const BARRIERS = {
+  barriers: list(anyCount, BARRIER),
+  seal: orElse(trailing(STORED_SEAL), NEVER_SEALED)
+}
+const NO_COPIES = { copyTargets: constant([]) }
+const COPIES = { copyTargets: list(anyCount, COPY_TARGET) }
 
 /** Follows the row's hash. It is written in the lowest version that can hold it. */
 const REGISTRY = versioned<Registry>(
   {
-    1: struct({ backups: PLAIN_BACKUPS }, RESTORES, NO_BARRIERS),
-    2: struct({ backups: BACKUPS }, RESTORES, NO_BARRIERS),
-    3: struct({ backups: BACKUPS }, RESTORES, {
-      barriers: list(anyCount, BARRIER),
-      seal: orElse(trailing(STORED_SEAL), NEVER_SEALED)
-    })
+    1: struct({ backups: PLAIN_BACKUPS }, RESTORES, NO_COPIES, NO_BARRIERS),
+    2: struct({ backups: BACKUPS }, RESTORES, NO_COPIES, NO_BARRIERS),
+    3: struct({ backups: BACKUPS }, RESTORES, NO_COPIES, BARRIERS),
+    4: struct({ backups: BACKUPS }, RESTORES, COPIES, BARRIERS)
   },
-  ({ backups, barriers, seal }) =>
-    barriers.length + seal.epoch > 0 ? 3 : backups.every(isPlainBackup) ? 1 : 2,
+  ({ backups, barriers, seal, copyTargets }) => {
+    if (copyTargets.length > 0) return 4
+    return barriers.length + seal.epoch > 0 ? 3 : backups.every(isPlainBackup) ? 1 : 2
+  },
   () => 'unknown version of the list of backups'
 )
 
@@ -128,14 +136,13 @@ export class BackupRows {
     const row = table.get(BACKUP_PREFIX)
     this.registry = row
       ? decodeRegistry(row)
-      : { backups: [], restores: [], staged: [], barriers: [], seal: NEVER_SEALED }
+      : { backups: [], restores: [], staged: [], barriers: [], seal: NEVER_SEALED, copyTargets: [] }
   }
 
   saveRegistry(): void {
-    const { backups, restores, staged, barriers, seal } = this.registry
+    const { seal, ...lists } = this.registry
     this.delete(BACKUP_PREFIX)
-    if (backups.length + restores.length + staged.length + barriers.length + seal.epoch === 0)
-      return
+    if (seal.epoch === 0 && Object.values(lists).every(({ length }) => length === 0)) return
     const stored = { ...this.registry, seal: seal.epoch > 0 ? seal : NEVER_SEALED }
     this.add(BACKUP_PREFIX, REGISTRY.encode(stored))
   }

@@ -2,6 +2,7 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { BackupOperation } from '../../../base/protocol/backup/operation.ts'
 import type { Operation } from '../../../base/protocol/command.ts'
+import type { CopyTargetStep } from '../../../base/protocol/copy-target.ts'
 import { SWEEP_BATCH_MAX } from '../../../base/protocol/limits.ts'
 import type { LockOperation } from '../../../base/protocol/lock.ts'
 import type { Result } from '../../../base/protocol/result.ts'
@@ -105,7 +106,7 @@ function sweepKeys(
 
 export function runBackup(
   parts: Parts,
-  operation: Exclude<BackupOperation, ExpiryOperation> | SealStep,
+  operation: Exclude<BackupOperation, ExpiryOperation> | SealStep | CopyTargetStep,
   context: CommandContext
 ): Result | Blocked {
   switch (operation.type) {
@@ -115,6 +116,8 @@ export function runBackup(
       return parts.restores.begin(operation, context)
     case 'seal':
       return runSeal(parts, operation, context)
+    case 'copy-target':
+      return parts.barriers.copyTargets.run(operation, parts.transactions)
     case 'restore':
       return parts.restores.write(operation, context)
     default:

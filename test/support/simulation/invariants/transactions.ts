@@ -44,6 +44,7 @@ type Unchecked =
   | Exclude<(LockOperation | BackupOperation)['type'], 'restore'>
   | 'barrier'
   | 'seal'
+  | 'copy-target'
   | 'claim'
   | 'tick'
   | 'close-session'

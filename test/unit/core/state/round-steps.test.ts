@@ -166,6 +166,23 @@ test('a write barrier stops only the members that write behind it', () => {
   expect(log.prepare(1, chain, [in2(3, [add('m')])])).toEqual([undefined, 'guarded', YES])
 })
 
+test('a copy target waits for a prepared writer, and then stops the writes of others', () => {
+  const log = new RoundFixture(2)
+  const target = { prefix: utf8('k'), keep: false }
+  const protect = { type: 'copy-target', step: 'protect', target } as const
+  log.prepare(1, [in2(1, [put('k', 'early')])])
+  expect(log.run(2, 9, protect)).not.toEqual({ type: 'done' })
+  log.resolve(1, [2, 1, true])
+  expect(log.run(2, 9, protect)).toEqual({ type: 'done' })
+  log.restart()
+  expect(log.prepare(2, [in2(2, [put('k', 'late')])], [in2(3, [add('m')])])).toEqual([
+    'guarded',
+    YES
+  ])
+  log.run(2, 10, put('k', 'late'))
+  expect(log.text(2, 'k')).toBe('early')
+})
+
 test('DECIDE stores one record, and the votes of each member in the order of its parts', () => {
   const log = new RoundFixture(1, 12)
   const wide = member(2, [part(12, [add('n')]), part(1, [add('m')])], {
