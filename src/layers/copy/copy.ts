@@ -1,6 +1,7 @@
 import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyMesh, Runtime } from '../../client/api/api.ts'
 import { checkFlag, checkNames, checkSignal } from '../../client/calls/arguments.ts'
+import { refuseInTransaction } from '../../client/calls/enclosing.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
 import { followsAbort, hasCode } from '../../client/calls/promises.ts'
 import { awaitMap } from '../../client/keys/scan.ts'
@@ -70,6 +71,7 @@ export async function copy<V, W>(
 export async function endCopy<V>(target: KeyMesh<V>, options: EndCopyOptions): Promise<boolean> {
   const client = internalsOf(target, 'endCopy')
   client.checkOpen()
+  refuseInTransaction(client.context, 'endCopy')
   checkNames(options, ['prefix', 'signal'])
   if (options.prefix === undefined) throw invalid('endCopy needs the option "prefix"')
   const prefix = checkPrefix(client.namespace.range({ prefix: options.prefix }).prefix)
