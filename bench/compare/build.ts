@@ -7,6 +7,7 @@ import {
   mkdtempSync,
   readdirSync,
   readFileSync,
+  realpathSync,
   renameSync,
   rmSync,
   symlinkSync,
@@ -42,7 +43,8 @@ function build(hash: string, directory: string): void {
   console.error(`building ${hash}`)
   mkdirSync(CACHE, { recursive: true })
   const cwd = mkdtempSync(join(tmpdir(), 'keymesh-commit-'))
-  const partial = mkdtempSync(join(CACHE, 'keymesh-partial-'))
+  // `npm ci` fails if its prefix has a link.
+  const partial = realpathSync(mkdtempSync(join(CACHE, 'keymesh-partial-')))
   try {
     const archive = execFileSync('git', ['archive', hash], { cwd: ROOT, maxBuffer: 2 ** 28 })
     execFileSync('tar', ['-x'], { cwd, input: archive })
