@@ -35,7 +35,7 @@ const FORMATTERS = [
   'src/base/protocol/request.ts#encodeReply',
   'src/cli/keys/txn.ts#UnknownTransactionError',
   'src/cli/output.ts#printMessage',
-  'src/cli/result.ts#toCommandFailure',
+  'src/base/protocol/redaction.ts#withoutSecrets',
   'src/interfaces/console/cluster/activity.tsx#Events',
   'src/interfaces/console/text/format.ts#sentence',
   'src/interfaces/redis/engine/command-table.ts#runCommand',

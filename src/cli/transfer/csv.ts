@@ -32,11 +32,11 @@ const NEGATIVE_NUMBER = /^-[\d.]+$/
  * and begins a cell after that delimiter or a line break. Some also trim cells, or accept the
  * full-width signs.
  */
-const INNER_FORMULA = /(?:^ |[;|\t\r\n])[ "]*[=+\-@]|(?:^|[;|\t\r\n])[ "]*[＝＋－＠]/
+const INNER_FORMULA = /(?:^ |[;|\t\r\n])[ "]*[=+\-@＝＋－＠]|^[＝＋－＠]/
 
 const CSV_PROBLEMS: Readonly<Record<string, string>> = {
   CSV_QUOTE_NOT_CLOSED: OPEN_QUOTE,
-  CSV_MAX_RECORD_SIZE: `the row has more than ${LINE_LENGTH_MAX} characters, or a quote is not closed`
+  CSV_MAX_RECORD_SIZE: `the row has over ${LINE_LENGTH_MAX} characters, or a quote is not closed`
 }
 
 interface Header {

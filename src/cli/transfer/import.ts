@@ -36,13 +36,19 @@ import { ImportedStores } from './stores.ts'
 const PROBLEMS_SHOWN_MAX = 10
 const LINES_PER_PROBLEM_MAX = 5
 /** The labels that spreadsheets give to a row of sums, in their most common languages. */
-const TOTAL =
-  /^\s*((grand |sub)?(total[es]*|totaal|sum|summe|somme|suma)( g[eé]n[eé]rale?)?|gesamt\w*|итого|[合总総]計|[合总]计)\s*:?\s*$/i
+const TOTALS = [
+  '(grand |sub)?(total[es]*|totaal|sum|summe|somme|suma)( g[eé]n[eé]rale?)?',
+  'gesamt(summe|ergebnis)?',
+  'итого',
+  '[合总総][計计]'
+]
+const TOTAL = new RegExp(`^(${TOTALS.join('|')}) ?:?$`, 'i')
 
 /** Checks the whole input, and writes it only if every line is valid. */
 export async function importFile(
   invocation: Invocation,
-  connect = withRouter
+  connect = withRouter,
+  print = printMessage
 ): Promise<CommandResult> {
   const { args, values, connection, signal } = invocation
   const [file = '-'] = args
@@ -52,7 +58,7 @@ export async function importFile(
   const reader = new RecordReader(source, invocation)
   await withProgress({ label: 'checking', isQuiet }, (progress) => reader.check(progress))
   const omissions = reader.omissions()
-  for (const message of [...omissions, ...reader.warnings()]) printMessage(message)
+  for (const message of [...omissions, ...reader.warnings()]) print(message)
   const { replaced } = reader
   const failed = dryRun
     ? 0
@@ -193,8 +199,8 @@ class RecordReader {
     const { line, row = {} } = this.#last ?? {}
     const label = Object.values(row).find((cell) => cell !== '')
     const total =
-      typeof label === 'string' && TOTAL.test(label)
-        ? `the last row, ${quote(label)} on line ${line}, looks like a total, but is imported as data`
+      typeof label === 'string' && TOTAL.test(label.trim())
+        ? `the last row, ${quote(label)} on line ${line}, looks like a total, but is imported`
         : undefined
     return [this.#misread.warning(), total].filter((warning) => warning !== undefined)
   }

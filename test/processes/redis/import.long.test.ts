@@ -60,7 +60,7 @@ test('an import copies all types, databases and TTLs, and can be repeated', asyn
   expect(await (await fetch(`${target.http}/v1/redis/3/elsewhere`)).json()).toEqual(['a'])
 })
 
-test('an import keeps the expiry times of hash fields, and an export names what it lacks', async () => {
+test('an import keeps the expiry of fields, and an export names what it lacks', async () => {
   await source.redis.hset('f:login', 'code', 1, 'name', 2)
   await source.redis.call('HEXPIRE', 'f:login', 500, 'FIELDS', 1, 'code')
   const { stdout } = await importFrom(source.address, '--prefix', 'f:')

@@ -301,7 +301,7 @@ test('a copy waits while its source is a standby, and is incomplete up to the pr
     expect(await centre.get(CURSOR)).toMatchObject({ complete: true })
   }))
 
-test('an upload outlasts its lease in a copied store, which is collected only once the copy has ended', () =>
+test('an upload outlasts its lease in a copied store, which is collected only after its end', () =>
   withTwo('files', async (edge, centre) => {
     const source = await openFiles(edge.namespace('out/'), { grace: 4_000 })
     const finish = Promise.withResolvers<void>()

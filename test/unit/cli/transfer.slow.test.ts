@@ -3,8 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parse } from 'csv-parse/sync'
 import * as fc from 'fast-check'
-import { afterAll, expect, test, vi } from 'vitest'
-import { sinkFor } from '../../../src/cli/log-sink.ts'
+import { afterAll, expect, test } from 'vitest'
 import type { Invocation } from '../../../src/cli/result.ts'
 import { CSV } from '../../../src/cli/transfer/csv.ts'
 import { importFile } from '../../../src/cli/transfer/import.ts'
@@ -57,7 +56,7 @@ test.each([',', ';', '\t', '|'])(
   async (delimiter) => {
     const pairs = await fc.sample(fc.tuple(anyBytes, anyBytes), { seed: 1, numRuns: 1_000 })
     const lines = pairs.map(([key, value]) => CSV.write(fieldsOf({ key, value, revision: 1 })))
-    // A spreadsheet may honour the quotes or not, depending on where it believes that a cell begins.
+    // A spreadsheet honours only the quotes at which it believes that a cell begins.
     const cells = lines.flatMap((line) =>
       delimiter === ','
         ? parse(line).flat()
@@ -86,16 +85,15 @@ test('no export has a string that an import would store with quotes', async () =
 async function check(content: string, flags: Readonly<Record<string, string>> = {}) {
   const file = join(directory, 'checked')
   writeFileSync(file, content)
-  const written: string[] = []
-  const sink = sinkFor(2)
-  using _ = vi.spyOn(sink, 'write').mockImplementation((line) => void written.push(line))
-  const { json, exitCode } = await importFile({
+  const messages: string[] = []
+  const invocation = {
     args: [file],
     values: new Map(Object.entries({ ...flags, dryRun: true })),
     connection: { isQuiet: true },
     signal: new AbortController().signal
-  } as unknown as Invocation)
-  return { counts: json(), exitCode, messages: written.join('') }
+  } as unknown as Invocation
+  const { json, exitCode } = await importFile(invocation, undefined, (one) => messages.push(one))
+  return { counts: json(), exitCode, messages: messages.join('\n') }
 }
 
 test.each([
@@ -144,7 +142,7 @@ test('a repeated key is counted once, named, and ends the import with 1', async 
   expect(await check(`id,name\n${lines.join('')}`, { key: 'id' })).toEqual({
     counts: { keys: 1_500, expired: 0, dryRun: true, duplicates: 2 },
     exitCode: 1,
-    messages: expect.stringMatching(/left out 2 lines.* "0", "1"\n$/)
+    messages: expect.stringMatching(/left out 2 lines.* "0", "1"$/)
   })
 })
 

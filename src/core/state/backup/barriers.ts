@@ -54,7 +54,8 @@ const NONE = [] as const
  * A barrier whose lease has run out ends with the first command that it would have stopped. So a
  * holder that was merely slow goes on, unless somebody has written meanwhile.
  *
- * A seal takes the place of all barriers and copy targets. It has no lease, and also stops locks and expiry.
+ * A seal takes the place of all barriers and copy targets. It has no lease, and also stops locks
+ * and expiry.
  */
 export class Barriers {
   readonly copyTargets: CopyTargets
