@@ -7,6 +7,7 @@ const FILE_SHARE_MIN = 1 / 4
 const STORAGE_FILES = 500
 const AMPLE_FILES = 32_768
 const EXTRA_FILES_MAX = 8_192
+const VERIFIED_TABLES_MIN = 16
 const WEIGHTS: Readonly<Record<ListenerName, number>> = { http: 4, redis: 4, s3: 1, monitor: 0.25 }
 
 /**
@@ -30,8 +31,8 @@ const storageFilesOf = (filesMax: number): number =>
   Math.min(STORAGE_FILES, reserveOf(filesMax) / 3)
 
 /**
- * Returns how many value files the storage may keep open beyond its reserve, and equally many of
- * LevelDB's tables. Only a limit far above the reserve allows any.
+ * Returns how many files the storage may keep open for its own reads beyond its reserve, and
+ * equally many for LevelDB. Only a limit far above the reserve allows any.
  */
 export function extraStorageFiles(filesMax = openFilesMax()): number {
   return filesMax < AMPLE_FILES ? 0 : Math.min(EXTRA_FILES_MAX, Math.floor(filesMax / 16))
@@ -41,8 +42,12 @@ export function extraStorageFiles(filesMax = openFilesMax()): number {
  * The value files take a quarter of the storage's reserve. The log and compactions need the rest.
  */
 export function openValueFilesMax(filesMax = openFilesMax()): number {
-  return Math.ceil(storageFilesOf(filesMax) / 4) + extraStorageFiles(filesMax)
+  return Math.ceil(storageFilesOf(filesMax) / 4 + extraStorageFiles(filesMax) / 2)
 }
+
+/** How many tables stay open, so that reads can be verified. */
+export const verifiedTablesMax = (filesMax: number = openFilesMax()): number =>
+  VERIFIED_TABLES_MIN + Math.floor(extraStorageFiles(filesMax) / 2)
 
 /**
  * Returns how many connections a libp2p address may accept. A node with users has a second address,

@@ -9,6 +9,10 @@ import { diagnose } from './open-storage.ts'
 
 /** How long a stopping node waits for the requests in progress at its listeners. */
 const GRACE_MS = 3_000
+/** The same for a node that has failed, and has only errors left to send. */
+const ERROR_GRACE_MS = 100
+const STORE_DAMAGED =
+  "this node's store is damaged, and the node has closed it. Try again, or see the node's log"
 const READY_POLL_MS = 20
 
 export interface NodeResources {
@@ -93,6 +97,8 @@ export class Lifecycle {
       onFatal(fault, exitCode)
       this.#faultReported.resolve()
     }
+    // A request that has met the damage gets an error that says so.
+    if (cause instanceof StoreDamaged) this.#released ??= this.#failCallsAndRelease()
     this.abort().then(report, (error: unknown) => {
       logger.log('error', 'could not release all resources', { reason: String(error) })
       report()
@@ -116,10 +122,17 @@ export class Lifecycle {
     return this.#released
   }
 
-  async #release(): Promise<void> {
+  async #failCallsAndRelease(): Promise<void> {
+    // The fault may have been met in the middle of a call.
+    await Promise.resolve()
+    this.#server?.localClient.failCalls(STORE_DAMAGED)
+    await this.#release(ERROR_GRACE_MS)
+  }
+
+  async #release(graceMs = 0): Promise<void> {
     this.#ended.abort()
     const { transport, store } = this.#options.resources
-    await this.#stopListeners(0)
+    await this.#stopListeners(graceMs)
     await stopTransport(transport)
     await closeStore(store)
   }

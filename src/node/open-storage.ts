@@ -23,7 +23,7 @@ import { MAPPED_TABLES } from '../core/storage/leveldb/database/table-options.ts
 import { openWithinIndexMemory } from '../core/storage/leveldb/repair/index-memory.ts'
 import { awaitsTableRepair } from '../core/storage/leveldb/repair/table-repair.ts'
 import { openVerifiedLevel } from '../core/storage/leveldb/verification/verified-store.ts'
-import { extraStorageFiles, openValueFilesMax } from './connection-limits.ts'
+import { extraStorageFiles, openValueFilesMax, verifiedTablesMax } from './connection-limits.ts'
 import { claimDataDirectory, hideFromGit, protectDataDirectory } from './data-directory.ts'
 import { InvalidOptions } from './options.ts'
 import { rollBackDamagedBatch } from './store-rollback.ts'
@@ -85,7 +85,11 @@ async function openWithReserve(
   releaseToStart(files, limits.diskReserveBytes)
   const directory = stateDirectory(data)
   const repairLogs = () => rollBackDamagedBatch(directory, files, limits.logger)
-  const options = { ...limits, migration: OLD_STORES, repairLogs }
+  const readLimits = {
+    layoutBytesMax: limits.tableIndexBytes / 4,
+    openFilesMax: verifiedTablesMax()
+  }
+  const options = { ...limits, migration: OLD_STORES, repairLogs, readLimits }
   const open = () =>
     openWithinIndexMemory(directory, limits, (openTablesMax) =>
       openVerifiedLevel(directory, { ...options, openTablesMax })

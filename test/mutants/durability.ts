@@ -139,8 +139,8 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/leveldb/verification/verified-store.ts',
-        from: 'verification.verifyGet(key)',
-        to: 'undefined'
+        from: 'reads.verifyGet(key, isFound)',
+        to: 'void [reads, isFound]'
       }
     ]
   },
@@ -151,7 +151,7 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/leveldb/verification/table-verifier.ts',
-        from: 'if (this.isDone) return undefined',
+        from: 'if (this.isDone || bytes === this.#manifestBytes) return undefined',
         to: 'if (this.#directory) return undefined'
       }
     ]
@@ -563,20 +563,44 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/leveldb/database/pages.ts',
-        from: 'verify(stretches.length > 0 ? stretches : [[gte, lt]])',
+        from: 'checks?.verifyRead(stretches.length > 0 ? stretches : [[gte, lt]], reverse)',
         to: ''
       }
     ]
   },
   {
     id: 'M8701',
-    description: 'a get trusts a miss although the key index lists the key',
-    detectedBy: 'test/simulation/storage/hidden-rows.slow.test.ts',
+    description: 'a get relies on a damaged filter or index',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/gets.slow.test.ts',
     edits: [
       {
-        file: 'src/core/storage/index/key-index.ts',
-        from: 'rows.verification?.verifyKey(key)',
-        to: 'undefined'
+        file: 'src/core/storage/leveldb/verification/read-verifier.ts',
+        from: 'if (isFound && blockCount === 1) return',
+        to: 'if (isFound || blockCount > 0) return'
+      }
+    ]
+  },
+  {
+    id: 'M8702',
+    description: 'a prefetched row is used without a check of its blocks',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/gets.slow.test.ts',
+    edits: [
+      {
+        file: 'src/core/storage/leveldb/database/database.ts',
+        from: 'this.#checks?.verifyRead([[key, key]])',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M8711',
+    description: 'a page ends early at a damaged key of a table outside its range',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/read-verifier.long.test.ts',
+    edits: [
+      {
+        file: 'src/core/storage/leveldb/verification/read-verifier.ts',
+        from: 'of neighbours)',
+        to: 'of neighbours.slice(0, 0))'
       }
     ]
   },

@@ -104,8 +104,8 @@ export type TableCheck = (done: Done) => void
 /** Remembers across restarts that all rows have been verified. */
 export interface StoreVerification {
   /**
-   * Whether an earlier process has verified the rows. If so, no read relies on a block that was
-   * damaged before this start. A page never relies on a damaged block without reporting it.
+   * Whether an earlier process has verified the rows. Either way, no read relies on a damaged block
+   * without reporting it.
    */
   readonly isInherited: boolean
   /**
@@ -120,8 +120,6 @@ export interface StoreVerification {
    * reports the rest.
    */
   verifyFiles(): DiskFault | undefined
-  /** Checks the blocks that a `get` has read, as those under a page are checked. */
-  verifyKey(key: Uint8Array): DiskFault | undefined
   /** One check for each file in use. Each reports like `verifyFiles`. Throws DiskFault. */
   tableChecks(): readonly TableCheck[]
   /** Makes the next process verify all rows before it uses them, even after a later `confirm`. */

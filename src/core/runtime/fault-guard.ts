@@ -112,7 +112,6 @@ export class FaultGuard {
           verification.confirm((fault) => this.run(() => onFault(fault)), verifyRows)
         },
         verifyFiles: () => verification.verifyFiles(),
-        verifyKey: (key) => verification.verifyKey(key),
         tableChecks: () =>
           verification.tableChecks().map((check) => (done) => {
             check((fault) => this.run(() => done(fault)))

@@ -586,7 +586,6 @@ export class WriteBackCache {
       keyFilterBudget: this.#keyFilterBudget,
       largeRowSizes: this.#largeRowSizes,
       isIntact: this.#isIntact,
-      verifyAbsence: (key: Uint8Array) => this.keyIndex.verifyAbsence(key),
       onDamage: this.#onFault,
       onDirty,
       onStoreChanged: (): void => {

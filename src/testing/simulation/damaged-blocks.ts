@@ -9,7 +9,7 @@ const REASON = 'a simulated block does not match its checksum'
 
 /**
  * The checksums of a simulated store's blocks. As in the verified LevelDB, a damaged block is
- * reported once, when a page covers it or somebody asks for a check. A get does not notice it.
+ * reported once, when a read covers it or somebody asks for a check.
  */
 export class DamagedBlocks implements StoreVerification {
   readonly isInherited = false
@@ -42,10 +42,6 @@ export class DamagedBlocks implements StoreVerification {
     const faults = found.map(faultOf)
     for (const fault of faults) this.#onFault?.(fault)
     return faults.find((one) => one instanceof StateDamaged && one.group === groupOfStateKey(first))
-  }
-
-  verifyKey(key: Uint8Array): DiskFault | undefined {
-    return this.verifyRange(key, key)
   }
 
   confirm(onFault: (fault: DiskFault) => void): void {

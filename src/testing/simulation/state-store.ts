@@ -261,6 +261,8 @@ export class SimulatedStore implements StateStore {
     const text = textOf(key)
     if (this.pageCache.isRecording) this.pageCache.onRead(text)
     if (this.#unreadable.size > 0 && this.#unreadable.has(text)) throw unreadable()
+    const fault = this.blocks.verifyRange(key, key)
+    if (fault !== undefined) throw fault
     return this.#content.values.get(text)?.slice()
   }
 

@@ -48,12 +48,14 @@ test('a large compaction is verified a few tables at a time', async () => {
   const links = new TableLinks({ directory, prefix: LINK_PREFIX, freeBytesMin: 0 })
   const perTurn: number[] = []
   let count = 0
-  const verifier = new CompactionVerifier(
+  const verifier = new CompactionVerifier({
     directory,
     links,
-    () => count++,
-    () => false
-  )
+    layoutBytesMax: 0,
+    openFilesMax: 1,
+    onProgress: () => count++,
+    confine: () => false
+  })
   verifier.poll()
   do {
     count = 0

@@ -66,7 +66,6 @@ function bootWithVerification(node: SimulatedNode, isInherited: boolean): string
     isInherited,
     confirm: () => reports.push('confirm'),
     verifyFiles: () => undefined,
-    verifyKey: () => undefined,
     tableChecks: () => [],
     revoke: () => reports.push('revoke'),
     suspend: () => () => {}
@@ -102,7 +101,7 @@ test('a store can have all rows verified again, except while a snapshot arrives'
   }
   const suspend: StoreVerification['suspend'] = () => () => {}
   Object.assign(node.store, {
-    verification: { isInherited: false, confirm, suspend, verifyKey: () => undefined }
+    verification: { isInherited: false, confirm, suspend }
   })
   node.boot()
   cluster.run(1_000)

@@ -28,7 +28,7 @@ test('a scan over a damaged block of the key index is complete, and the index is
     expect(serverOf(node).services.cache.keyIndex.isComplete).toBe(true)
   }))
 
-test.each([true, false])('a get misses no hidden record (complete index: %s)', (isComplete) => {
+test('a get misses no hidden record', () => {
   const fixture = new Fixture()
   // The restart empties the caches.
   fixture.restartAll(() => {})
@@ -36,7 +36,6 @@ test.each([true, false])('a get misses no hidden record (complete index: %s)', (
   const { leader } = fixture
   leader.store.hideBlock([storeKeyOf(leader, groupOf(KEY), dataKey(utf8(KEY)))])
   const { cache } = serverOf(leader).services
-  if (!isComplete) cache.keyIndex.invalidate()
   expect(() => cache.table(groupOf(KEY)).get(dataKey(utf8(KEY)))).toThrow('is damaged')
   expect(fixture.expectIntact()).toBe(0)
 })

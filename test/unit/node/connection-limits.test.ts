@@ -27,8 +27,8 @@ test.each([
   [256, 16, 0],
   [1_024, 64, 0],
   [20_000, 125, 0],
-  [65_535, 4_220, 4_095],
-  [2 ** 20, 8_317, 8_192]
+  [65_535, 2_173, 4_095],
+  [2 ** 20, 4_221, 8_192]
 ])('%i descriptors keep %i value files and %i further tables open', (max, values, tables) => {
   expect([openValueFilesMax(max), extraStorageFiles(max)]).toEqual([values, tables])
 })

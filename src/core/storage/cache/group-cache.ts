@@ -46,8 +46,6 @@ export interface GroupCacheDeps {
   readonly keyFilterBudget: KeyFilterBudget
   readonly largeRowSizes: LargeRowSizes
   readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
-  /** Throws DiskFault if damage hides the row that a lookup has not found. */
-  readonly verifyAbsence: (storeKey: Uint8Array) => void
   readonly onDirty: () => void
   /** Called when a flush has ended, or the group's state has been replaced. */
   readonly onStoreChanged: () => void
@@ -70,7 +68,6 @@ export class GroupCache implements Table {
   readonly #storedKeys: KeyFilter
   readonly #largeRowSizes: LargeRowSizes
   readonly #isIntact: GroupCacheDeps['isIntact']
-  readonly #verifyAbsence: GroupCacheDeps['verifyAbsence']
   readonly #onDirty: () => void
   readonly #onStoreChanged: () => void
   readonly #onDamage: GroupCacheDeps['onDamage']
@@ -122,7 +119,6 @@ export class GroupCache implements Table {
     this.#storedKeys = new KeyFilter(deps.keyFilterBudget)
     this.#largeRowSizes = deps.largeRowSizes
     this.#isIntact = deps.isIntact
-    this.#verifyAbsence = deps.verifyAbsence
     this.#onDirty = deps.onDirty
     this.#onStoreChanged = deps.onStoreChanged
     this.#onDamage = deps.onDamage
@@ -199,7 +195,6 @@ export class GroupCache implements Table {
     const isEnough = key[0] === DATA_PREFIX[0] ? hasWholeHeader : ANY_HEAD
     const stored = part === 'head' ? reader.getHead(storeKey, isEnough) : reader.lookUp(storeKey)
     if (stored === undefined) {
-      this.#verifyAbsence(storeKey)
       // A transaction looks each key up again to evaluate its write, and to apply it.
       this.#records.addAbsent(key)
       this.#storedKeys.onMiss(this.#prefix, this.#flushing ?? NONE)

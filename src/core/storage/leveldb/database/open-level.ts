@@ -8,7 +8,7 @@ import { isCold } from '../../disk/disk-waits.ts'
 import { StoreLocked, StoreUnsupported } from '../../errors.ts'
 import { Database } from './database.ts'
 import { toDiskFault } from './faults.ts'
-import type { VerifyRead } from './pages.ts'
+import type { ReadChecks } from './pages.ts'
 import type { RunLimits } from './tombstone-runs.ts'
 import { Views } from './views.ts'
 
@@ -26,7 +26,7 @@ export interface LevelOptions {
   readonly diskFullBytes?: number
   /** Beyond this many tables, a read must open one and parse its index. Default 1,000. */
   readonly openTablesMax?: number
-  readonly verifyRead?: VerifyRead
+  readonly checks?: ReadChecks
   /** Overrides RUN_LIMITS, for tests. */
   readonly runLimits?: RunLimits
 }
@@ -39,9 +39,9 @@ export async function openLevel(
   directory: string,
   { writeBufferBytes = WRITE_BUFFER_BYTES, diskFullBytes = 0, ...limits }: LevelOptions = {}
 ): Promise<StateStore> {
-  const { runLimits, openTablesMax, verifyRead } = limits
+  const { runLimits, openTablesMax, checks } = limits
   // After a power failure, an unsynced LevelDB may not even hold a prefix of its writes.
-  const options = { writeBufferBytes, sync: true, runLimits, openTablesMax, verifyRead }
+  const options = { writeBufferBytes, sync: true, runLimits, openTablesMax, checks }
   const database = await Database.open(directory, options).catch((error: unknown) =>
     Promise.reject(toOpenError(directory, error))
   )

@@ -11,8 +11,13 @@ type LevelIterator<Field = Uint8Array> = Iterator<unknown, Field, Field>
 export type Entry = readonly [key: Uint8Array, value: Uint8Array]
 /** The keys that an iterator has passed without a seek, including both bounds. */
 export type Stretch = readonly [first: Uint8Array, last: Uint8Array]
-/** Gets the ascending stretches of a read before its result is used. Throws DiskFault. */
-export type VerifyRead = (stretches: readonly Stretch[]) => void
+
+/** Is told of each read before its result is used. Both methods throw DiskFault. */
+export interface ReadChecks {
+  verifyGet(key: Uint8Array, isFound: boolean): void
+  /** Gets the ascending stretches of an iterator. */
+  verifyRead(stretches: readonly Stretch[], isReverse?: boolean): void
+}
 
 /** The methods with which classic-level implements an iterator of abstract-level. */
 interface NativeIterator {
@@ -44,7 +49,7 @@ export async function readVerifiedPage(
   level: Level,
   range: KeyRange,
   limit: number,
-  verify: VerifyRead
+  checks: ReadChecks | undefined
 ): Promise<Entry[]> {
   const { gte, lt, reverse, skip } = range
   const stretches: Stretch[] = []
@@ -60,7 +65,7 @@ export async function readVerifiedPage(
   const last: Stretch = reverse ? [reached ?? gte, lt] : [first, reached ?? lt]
   if (compareBytes(...last) <= 0) stretches.push(last)
   // A damaged key can lie outside the range.
-  verify(stretches.length > 0 ? stretches : [[gte, lt]])
+  checks?.verifyRead(stretches.length > 0 ? stretches : [[gte, lt]], reverse)
   return page
 }
 
@@ -79,14 +84,6 @@ export async function readRow(level: Level, { gte, lt }: KeyRange): Promise<Entr
   } finally {
     await iterator.close()
   }
-}
-
-/**
- * Whether an empty `readRow` proves that `key` has no row. An iterator also ends at a damaged key
- * below its range, which hides the rows of all tables. It then finds no later row either.
- */
-export async function isAbsenceCertain(level: Level, key: Uint8Array): Promise<boolean> {
-  return (await level.keys({ gte: key, limit: 1 }).all()).length > 0
 }
 
 /** Unlike that of node:buffer, it is safe for short arrays; see base/platform/crc32.ts. */

@@ -1,13 +1,15 @@
 import { ByteWriter } from '../../../../base/protocol/bytes.ts'
 import { fixed32At, writeFixed32 } from './little-endian.ts'
 
-// Writes the filter block of a table. The constants are those of LevelDB's format.
+// Reads and writes the filter block of a table. The constants are those of LevelDB's format.
 
 export const FILTER_NAME = 'filter.leveldb.BuiltinBloomFilter2'
 const BITS_PER_KEY = 10
 const PROBES = 6
 /** One filter covers the blocks that begin within 2^11 bytes of the file. */
 const RANGE_BITS = 11
+/** The last two fields of a filter block. */
+const TRAILER_BYTES = 5
 const HASH_SEED = 0xbc9f1d34
 const HASH_FACTOR = 0xc6a4a793
 
@@ -49,11 +51,53 @@ function filterBits(blocks: readonly FilteredBlock[]): Uint8Array {
   const all = blocks.flatMap(({ hashes = [] }) => hashes)
   const bits = new Uint8Array(Math.max(8, Math.ceil((all.length * BITS_PER_KEY) / 8)))
   for (const hash of all) {
-    const stride = (hash >>> 17) | (hash << 15)
     for (let probe = 0; probe < PROBES; probe++) {
-      const bit = ((hash + probe * stride) >>> 0) % (8 * bits.length)
+      const bit = probedBit(hash, probe, bits.length)
       bits[bit >>> 3] = (bits[bit >>> 3] as number) | (1 << (bit & 7))
     }
   }
   return bits
+}
+
+function probedBit(hash: number, probe: number, filterBytes: number): number {
+  const stride = (hash >>> 17) | (hash << 15)
+  return ((hash + probe * stride) >>> 0) % (8 * filterBytes)
+}
+
+/** An intact filter block, in the layout of `filterBlock`. */
+export class BloomFilters {
+  readonly contents: Uint8Array
+  /** Where the filters end, and their offsets begin. */
+  readonly #offsetsAt: number
+
+  constructor(contents: Uint8Array) {
+    this.contents = contents
+    this.#offsetsAt = fixed32At(contents, contents.length - TRAILER_BYTES)
+  }
+
+  /** The bytes on which lookups rely in the data blocks at the offsets `first` to `last`. */
+  partsOf(first: number, last: number): readonly (readonly [start: number, end: number])[] {
+    const { contents } = this
+    const [from, to] = [this.#entryOf(first), this.#entryOf(last) + 4]
+    return [
+      [fixed32At(contents, from), fixed32At(contents, to)],
+      [from, to + 4],
+      [contents.length - TRAILER_BYTES, contents.length]
+    ]
+  }
+
+  #entryOf(blockOffset: number): number {
+    return this.#offsetsAt + 4 * (blockOffset >>> RANGE_BITS)
+  }
+
+  /** False only if the data block at `blockOffset` has no key with this `keyHash`. */
+  mayContain(blockOffset: number, hash: number): boolean {
+    const entry = this.#entryOf(blockOffset)
+    const [start, end] = [fixed32At(this.contents, entry), fixed32At(this.contents, entry + 4)]
+    for (let probe = 0; probe < PROBES; probe++) {
+      const bit = probedBit(hash, probe, end - start - 1)
+      if (((this.contents[start + (bit >>> 3)] as number) & (1 << (bit & 7))) === 0) return false
+    }
+    return true
+  }
 }

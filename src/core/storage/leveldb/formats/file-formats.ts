@@ -1,15 +1,9 @@
 import crc32c from 'crc-32/crc32c.js'
 import snappy from 'snappyjs'
-import { firstIndex } from '../../../../base/platform/binary-search.ts'
 import { errorMessage } from '../../../../base/platform/errors.ts'
-import {
-  ByteReader,
-  compareBytes,
-  concatBytes,
-  equalBytes,
-  Malformed
-} from '../../../../base/protocol/bytes.ts'
+import { ByteReader, concatBytes, equalBytes, Malformed } from '../../../../base/protocol/bytes.ts'
 import { type KeySpan, keyAfter } from '../../../../base/protocol/scan.ts'
+import { fixed32At } from './little-endian.ts'
 import { hasDeclaredLength } from './snappy-length.ts'
 
 // Reads as much of LevelDB's file formats as is needed to verify their checksums and to find
@@ -233,9 +227,8 @@ export type ConfineDamage = (table: TableFile, block: DamagedBlock) => boolean
 
 export function checkTable(file: Uint8Array, table: TableFile, confine?: ConfineDamage): void {
   const read: ReadFile = (start, end) => file.subarray(start, end)
-  new TableIndex(table.bytes, read).checkBlocks(read, table.span.start, undefined, (block) =>
-    Boolean(confine?.(table, block))
-  )
+  const index = new TableIndex(table.bytes, read)
+  index.checkBlocks(read, 0, index.blockCount, (block) => Boolean(confine?.(table, block)))
 }
 
 /** Finds and checks the data blocks of one table. */
@@ -243,8 +236,10 @@ export class TableIndex {
   readonly #fileBytes: number
   /** One entry per data block. The entry's key separates its block from the next block. */
   readonly contents: Uint8Array
-  /** Where the file has the index, with its trailer. */
-  readonly position: { readonly start: number; readonly end: number }
+  /** Where the file has the index. Only the footer follows it. */
+  readonly offset: number
+  /** The contents of the filter block, which follows the data blocks, if it was checked. */
+  readonly filter: Uint8Array | undefined
 
   /** Checks the footer, the index and by default the Bloom filter, but not the data blocks. */
   constructor(fileBytes: number, read: ReadFile, { checksFilter = true } = {}) {
@@ -256,13 +251,12 @@ export class TableIndex {
     // The footer first points to LevelDB's metaindex block, whose only entry locates the Bloom
     // filter.
     if (checksFilter) {
-      const filters = uncompressed(this.#checkedBlock(read, footer))
-      this.#checkedBlock(read, indexEntry(filters, 0).location)
+      const metaindex = uncompressed(this.#checkedBlock(read, footer).block)
+      this.filter = uncompressed(this.#checkedBlock(read, indexEntry(metaindex, 0).location).block)
     } else this.#block(read, footer)
-    const { offset, block } = this.#block(read, footer)
-    if (!isIntactBlock(block)) throw wrongChecksum(offset)
+    const { offset, block } = this.#checkedBlock(read, footer)
     this.contents = uncompressed(block)
-    this.position = { start: offset, end: offset + block.length }
+    this.offset = offset
   }
 
   get blockCount(): number {
@@ -279,27 +273,20 @@ export class TableIndex {
     return this.#block(read, indexEntry(this.contents, i).location).block
   }
 
-  /** Checks the blocks that may hold keys from `first` to `last`, or to the end without `last`. */
+  /** Checks the data blocks from `from` up to `to`. */
   checkBlocks(
     read: ReadFile,
-    first: Uint8Array,
-    last: Uint8Array | undefined,
+    from: number,
+    to: number,
     confine: (block: DamagedBlock) => boolean
   ): void {
-    const count = entryCount(this.contents)
-    const start = firstIndex(
-      count,
-      (i) => compareBytes(withoutSuffix(this.separator(i)), first) >= 0
-    )
-    for (let i = start; i < count; i++) {
+    for (let i = from; i < to; i++) {
       const { separator, location } = indexEntry(this.contents, i)
       const { offset, block: bytes } = this.#block(read, location)
-      const upTo = withoutSuffix(separator)
-      if (!isIntactBlock(bytes)) {
-        const after = i === 0 ? undefined : withoutSuffix(this.separator(i - 1))
-        if (!confine({ offset, bytes, after, upTo })) throw wrongChecksum(offset)
-      }
-      if (last !== undefined && compareBytes(upTo, last) > 0) return
+      if (isIntactBlock(bytes)) continue
+      const after = i === 0 ? undefined : withoutSuffix(this.separator(i - 1))
+      if (!confine({ offset, bytes, after, upTo: withoutSuffix(separator) }))
+        throw wrongChecksum(offset)
     }
   }
 
@@ -312,10 +299,10 @@ export class TableIndex {
     return { offset, block }
   }
 
-  #checkedBlock(read: ReadFile, location: ByteReader): Uint8Array {
-    const { offset, block } = this.#block(read, location)
-    if (!isIntactBlock(block)) throw wrongChecksum(offset)
-    return block
+  #checkedBlock(read: ReadFile, location: ByteReader): { offset: number; block: Uint8Array } {
+    const found = this.#block(read, location)
+    if (!isIntactBlock(found.block)) throw wrongChecksum(found.offset)
+    return found
   }
 }
 
@@ -323,7 +310,7 @@ const wrongChecksum = (offset: number): Malformed =>
   new Malformed(`the block at offset ${offset} does not match its checksum`)
 
 export const isIntactBlock = (block: Uint8Array): boolean =>
-  checksumOf(block.subarray(0, -4)) === viewOf(block).getUint32(block.length - 4, true)
+  checksumOf(block.subarray(0, -4)) === fixed32At(block, block.length - 4)
 
 export function uncompressed(block: Uint8Array): Uint8Array {
   const stored = block.subarray(0, -BLOCK_TRAILER_BYTES)

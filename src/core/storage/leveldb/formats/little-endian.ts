@@ -4,9 +4,8 @@ import type { ByteWriter } from '../../../../base/protocol/bytes.ts'
 
 /** Reads a u32. Bytes beyond the end count as zero. */
 export function fixed32At(bytes: Uint8Array, offset: number): number {
-  let value = 0
-  for (let i = 3; i >= 0; i--) value = value * 256 + (bytes[offset + i] ?? 0)
-  return value
+  const low = (bytes[offset] ?? 0) | ((bytes[offset + 1] ?? 0) << 8)
+  return (low | ((bytes[offset + 2] ?? 0) << 16) | ((bytes[offset + 3] ?? 0) << 24)) >>> 0
 }
 
 export function writeFixed32(writer: ByteWriter, value: number): ByteWriter {

@@ -2,13 +2,7 @@ import fs from 'node:fs'
 import path from 'node:path'
 import type { DiskFault } from '../../../../base/platform/disk.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
-import {
-  ByteReader,
-  compareBytes,
-  equalBytes,
-  Malformed,
-  startsWith
-} from '../../../../base/protocol/bytes.ts'
+import { ByteReader, compareBytes, Malformed, startsWith } from '../../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../../base/protocol/cluster-map.ts'
 import type { GroupId } from '../../../../base/protocol/ids.ts'
 import { type BlockKeys, StateDamaged } from '../../../state/rows/damage.ts'
@@ -49,8 +43,8 @@ export class BlockDamage {
   readonly #known = new Set<string>()
   readonly #unreported: DiskFault[] = []
   #onDamage: ((damage: DiskFault) => void) | undefined
-  /** The prefixes of the states that were reported during the latest `during`. */
-  #latest: { readonly prefix: Uint8Array; readonly damage: StateDamaged }[] = []
+  /** The prefixes of the states that the running `during` has reported. */
+  #latest: { readonly prefix: Uint8Array; readonly damage: StateDamaged }[] | undefined
 
   constructor(directory: string, store: Pick<StateStore, 'get'>) {
     this.#directory = directory
@@ -70,9 +64,12 @@ export class BlockDamage {
 
   /** Returns the fault of `verify`, or any damage that it reported for the state that has `key`. */
   during(key: Uint8Array, verify: () => DiskFault | undefined): DiskFault | undefined {
+    // The handler of a report may read the store too.
+    const outer = this.#latest
     this.#latest = []
-    const own = key.subarray(0, PREFIX_BYTES)
-    return verify() ?? this.#latest.find(({ prefix }) => equalBytes(prefix, own))?.damage
+    const fault = verify() ?? this.#latest.find(({ prefix }) => startsWith(key, prefix))?.damage
+    this.#latest = outer
+    return fault
   }
 
   readonly confine: ConfineDamage = (table, damaged) => {
@@ -104,7 +101,7 @@ export class BlockDamage {
   #report(prefix: Uint8Array, damage: StateDamaged): void {
     if (this.#onDamage === undefined) this.#unreported.push(damage)
     else {
-      this.#latest.push({ prefix, damage })
+      this.#latest?.push({ prefix, damage })
       this.#onDamage(damage)
     }
   }

@@ -3,7 +3,6 @@ import path from 'node:path'
 import type { DiskFault } from '../../../../base/platform/disk.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { damagedFile, isFileError } from '../../disk/file-errors.ts'
-import type { Stretch } from '../database/pages.ts'
 import {
   type ConfineDamage,
   checkTable,
@@ -13,7 +12,7 @@ import {
 import { currentManifest, fileName, LINK_PREFIX } from '../formats/file-names.ts'
 import type { KnownManifest } from '../repair/manifest-repair.ts'
 import type { Marker } from '../repair/marker.ts'
-import { ReadVerifier } from './read-verifier.ts'
+import { type Attempt, ReadVerifier, type ReadVerifierLimits } from './read-verifier.ts'
 import type { TableLinks } from './table-links.ts'
 
 /**
@@ -24,6 +23,13 @@ const SHARE_PER_TURN = 1 / 128
 /** Files up to this size are read into one reused buffer. Most tables are just over 2 MiB. */
 const BUFFER_BYTES = 4 * 1024 * 1024
 
+interface CompactionVerifierDeps extends ReadVerifierLimits {
+  readonly directory: string
+  readonly links: TableLinks
+  readonly onProgress: () => void
+  readonly confine: ConfineDamage
+}
+
 /**
  * Verifies the input tables of each LevelDB compaction after it has run. A compaction would copy
  * damaged data to new tables with valid checksums, so only its inputs can reveal the damage.
@@ -31,12 +37,12 @@ const BUFFER_BYTES = 4 * 1024 * 1024
 export class CompactionVerifier {
   /** The first damage that was found. Nothing is verified after it. */
   fault: DiskFault | undefined
+  readonly manifest: Manifest = new Manifest()
   readonly #directory: string
   readonly #links: TableLinks
   readonly #onProgress: () => void
   readonly #confine: ConfineDamage
   readonly #reads: ReadVerifier
-  readonly #manifest = new Manifest()
   #manifestName: string | undefined
   readonly #queue: TableFile[] = []
   #queueBytes = 0
@@ -48,17 +54,13 @@ export class CompactionVerifier {
   #buffer: Uint8Array | undefined
 
   /** The store must be open. */
-  constructor(
-    directory: string,
-    links: TableLinks,
-    onProgress: () => void,
-    confine: ConfineDamage
-  ) {
-    this.#confine = confine
-    this.#directory = directory
-    this.#links = links
-    this.#reads = new ReadVerifier(directory, links, confine)
-    this.#onProgress = onProgress
+  constructor(deps: CompactionVerifierDeps) {
+    this.#confine = deps.confine
+    this.#directory = deps.directory
+    this.#links = deps.links
+    const attempt: Attempt = (name, read) => this.#attempt(name, read)
+    this.#reads = new ReadVerifier({ ...deps, manifest: this.manifest, attempt })
+    this.#onProgress = deps.onProgress
   }
 
   get marker(): Marker | undefined {
@@ -69,7 +71,7 @@ export class CompactionVerifier {
 
   get knownManifest(): KnownManifest | undefined {
     if (this.#manifestName === undefined) return undefined
-    return { file: path.join(this.#directory, this.#manifestName), manifest: this.#manifest }
+    return { file: path.join(this.#directory, this.#manifestName), manifest: this.manifest }
   }
 
   get hasMissedTables(): boolean {
@@ -98,17 +100,13 @@ export class CompactionVerifier {
     })
   }
 
-  /**
-   * Verifies the blocks that may hold keys of `stretches`, in the tables in use and in those that
-   * wait in the queue. Call after reading these keys.
-   */
-  verifyRead(stretches: readonly Stretch[]): DiskFault | undefined {
+  /** Call after a read. `verify` sees the tables in use, and those that wait in the queue. */
+  verifyRead(verify: (reads: ReadVerifier) => void): DiskFault | undefined {
     const name = this.#manifestName
-    if (name === undefined || this.#reads.mayBeLonger(name, this.#manifest.bytes))
+    if (name === undefined || this.#reads.mayBeLonger(name, this.manifest.bytes))
       this.#readManifest()
     if (this.#queue.length > 0) this.poll()
-    for (const table of this.#reads.tablesOf(stretches))
-      this.#attempt(fileName(table.number, 'ldb'), () => this.#reads.verify(table, stretches))
+    verify(this.#reads)
     return this.fault
   }
 
@@ -132,13 +130,14 @@ export class CompactionVerifier {
   #readManifest(): void {
     this.#attempt(this.#manifestName ?? 'MANIFEST', () => {
       this.#manifestName ??= currentManifest(this.#directory)
-      const tail = readFrom(path.join(this.#directory, this.#manifestName), this.#manifest.bytes)
-      const { added, compacted } = this.#manifest.append(tail)
+      const tail = readFrom(path.join(this.#directory, this.#manifestName), this.manifest.bytes)
+      const { added, compacted } = this.manifest.append(tail)
       for (const table of added) {
         this.#links.add(table.number)
         this.#reads.add(table)
       }
       for (const table of compacted) {
+        this.#reads.onCompacted(table.number)
         this.#queue.push(table)
         this.#queueBytes += table.bytes
       }

@@ -1,65 +1,86 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { firstIndex } from '../../../../base/platform/binary-search.ts'
 import { LruMap } from '../../../../base/platform/lru-map.ts'
-import { ByteReader, compareBytes } from '../../../../base/protocol/bytes.ts'
+import { compareBytes, Malformed } from '../../../../base/protocol/bytes.ts'
 import { isFileError } from '../../disk/file-errors.ts'
 import { FileReaders } from '../../disk/file-readers.ts'
 import { IntervalTree } from '../../structures/interval-tree.ts'
 import type { Stretch } from '../database/pages.ts'
+import { keyHash } from '../formats/bloom-filter.ts'
 import {
-  BLOCK_TRAILER_BYTES,
   type ConfineDamage,
-  isIntactBlock,
+  type Manifest,
   type ReadFile,
   type TableFile,
-  TableIndex,
-  withoutSuffix
+  TableIndex
 } from '../formats/file-formats.ts'
 import { fileName } from '../formats/file-names.ts'
-import { BlockReader } from '../formats/table-reader.ts'
+import { type Blocks, TableLayout } from './table-layout.ts'
 import type { TableLinks } from './table-links.ts'
+import { TableNeighbours } from './table-neighbours.ts'
 
-/** The memory for the layouts of tables. One takes about 30 KiB, and at most 1/8 of its table. */
-const LAYOUT_BYTES_MAX = 8 * 1024 * 1024
-/** A layout has a separator only after this many times its length in blocks. */
-const BYTES_PER_SEPARATOR_BYTE = 16
-const OPEN_FILES_MAX = 16
-const BUFFER_BYTES = 64 * 1024
-/**
- * LevelDB reads the index of a table only when it opens the table, and the index is as large as a
- * dozen blocks. So its checksum is trusted for this long, while the page cache still has it.
- */
-const INDEX_TRUSTED_MS = 1_000
+const BUFFER_BYTES = 256 * 1024
+
+export interface ReadVerifierLimits {
+  /** The memory for the layouts of tables. One takes about 30 KiB, and twice that for gets. */
+  readonly layoutBytesMax: number
+  readonly openFilesMax: number
+}
+
+/** Runs `verify`, and deals with the Malformed or the error of the file system that it throws. */
+export type Attempt = (name: string, verify: () => void) => void
+
+interface ReadVerifierDeps extends ReadVerifierLimits {
+  readonly directory: string
+  readonly links: TableLinks
+  readonly manifest: Manifest
+  readonly confine: ConfineDamage
+  readonly attempt: Attempt
+}
+
+interface Table extends TableFile {
+  readonly name: string
+  /** The result is valid until the next read of any table. */
+  readonly peek: ReadFile
+  /** Whether a compaction has copied it, which gives any damage valid checksums. */
+  isCompacted: boolean
+}
 
 /**
- * Verifies the blocks that an iterator has read. LevelDB does not, and one wrong bit in a block can
- * hide all its keys, or the tombstones of older versions.
+ * Verifies the parts of the tables that a read has relied on. LevelDB does not, and one wrong bit
+ * in a block, an index or a filter can hide the newest version of a key, or its tombstone.
  */
 export class ReadVerifier {
-  readonly #directory: string
-  readonly #links: TableLinks
-  readonly #confine: ConfineDamage
-  readonly #tables = new IntervalTree<TableFile>()
-  readonly #byNumber = new Map<number, TableFile>()
-  readonly #layouts = new LruMap<TableFile, TableLayout>(LAYOUT_BYTES_MAX, (_, { bytes }) => bytes)
+  readonly #deps: ReadVerifierDeps
+  readonly #tables = new IntervalTree<Table>()
+  readonly #byNumber = new Map<number, Table>()
+  readonly #neighbours: TableNeighbours
+  readonly #layouts: LruMap<Table, TableLayout>
   readonly #files: FileReaders
   readonly #buffer = new Uint8Array(BUFFER_BYTES)
 
-  constructor(directory: string, links: TableLinks, confine: ConfineDamage) {
-    this.#directory = directory
-    this.#links = links
-    this.#confine = confine
+  constructor(deps: ReadVerifierDeps) {
+    this.#deps = deps
+    this.#neighbours = new TableNeighbours(deps.manifest)
+    this.#layouts = new LruMap(deps.layoutBytesMax, (_, { bytes }) => bytes)
     this.#files = new FileReaders(
       (name) => this.#pathOf(name),
-      OPEN_FILES_MAX,
+      deps.openFilesMax,
       () => performance.now()
     )
   }
 
-  add(table: TableFile): void {
+  add(file: TableFile): void {
+    const name = fileName(file.number, 'ldb')
+    const peek: ReadFile = (start, end) => this.#peek(name, start, end)
+    const table = { ...file, name, peek, isCompacted: false }
     this.#tables.add(table)
     this.#byNumber.set(table.number, table)
+  }
+
+  onCompacted(number: number): void {
+    const table = this.#byNumber.get(number)
+    if (table !== undefined) table.isCompacted = true
   }
 
   /** Call once a compacted table has been verified as a whole. */
@@ -69,38 +90,60 @@ export class ReadVerifier {
     this.#byNumber.delete(number)
     this.#tables.delete(table)
     this.#layouts.delete(table)
-    this.#files.close(fileName(number, 'ldb'))
-  }
-
-  /** The tables that may have keys of the ascending `stretches`. */
-  tablesOf(stretches: readonly Stretch[]): readonly TableFile[] {
-    return this.#tables.overlapping((stretches[0] as Stretch)[0], (stretches.at(-1) as Stretch)[1])
+    this.#files.close(table.name)
   }
 
   /** False only if the file `name` has no more than `bytes`. */
   mayBeLonger(name: string, bytes: number): boolean {
     try {
-      return this.#files.readInto(name, bytes, this.#buffer.subarray(0, 1)).length > 0
+      return this.#peek(name, bytes, bytes + 1).length > 0
     } catch (error) {
       if (isFileError(error)) return true
       throw error
     }
   }
 
-  /** Throws Malformed or an error of the file system. */
-  verify(table: TableFile, stretches: readonly Stretch[]): void {
-    const name = fileName(table.number, 'ldb')
-    const read: ReadFile = (start, end) => this.#files.read(name, start, end - start)
-    const layout = this.#layoutOf(table, read)
-    let checked = 0
-    for (const [first, last] of stretches) {
-      if (compareBytes(last, table.span.start) < 0) continue
-      const [from, to] = layout.blocksOf(first, last)
-      if (!this.#areIntact(name, layout, Math.max(from, checked), to)) {
-        const index = new TableIndex(table.bytes, read)
-        const upTo = to < 2 ? last : withoutSuffix(index.separator(to - 2))
-        index.checkBlocks(read, first, upTo, (block) => this.#confine(table, block))
-      } else checked = to
+  /** For an iterator that has passed the ascending `stretches`. */
+  verifyRead(stretches: readonly Stretch[], isReverse: boolean): void {
+    const [first, last] = [(stretches[0] as Stretch)[0], (stretches.at(-1) as Stretch)[1]]
+    const verify = (table: Table, parts: readonly Stretch[]): void =>
+      this.#deps.attempt(table.name, () => this.#verifyStretches(table, parts, isReverse))
+    for (const table of this.#tables.overlapping(first, last)) verify(table, stretches)
+    const neighbours = isReverse ? this.#neighbours.below(first) : this.#neighbours.above(last)
+    for (const [{ number }, key] of neighbours)
+      verify(this.#byNumber.get(number) as Table, [[key, key]])
+  }
+
+  /**
+   * Verifies the blocks that the verified filters in memory name for `key`. If there is only one,
+   * a row that LevelDB has found is right. Otherwise a damaged filter or index in a file could have
+   * led it past the newest block, so those are verified too.
+   */
+  verifyGet(key: Uint8Array, isFound: boolean): void {
+    const { attempt } = this.#deps
+    const hash = keyHash(key)
+    const candidates: (readonly [Table, TableLayout, Blocks])[] = []
+    let blockCount = 0
+    for (const table of this.#tables.overlapping(key)) {
+      attempt(table.name, () => {
+        const known = this.#layouts.get(table)
+        const layout = known?.filters ? known : this.#loadLayout(table, true)
+        // Damage may have turned another key into this one, and the new table's filter has it.
+        if (table.isCompacted) this.#verifyBlocks(table, layout, ...layout.blocksOf(key, key))
+        const [from, to] = layout.blocksWith(key, hash)
+        if (from === to) return
+        if (!table.isCompacted) this.#verifyBlocks(table, layout, from, to)
+        candidates.push([table, layout, [from, to]])
+        blockCount += to - from
+      })
+    }
+    if (isFound && blockCount === 1) return
+    const reader = isFound && candidates.length === 1 ? 'sole-get' : 'get'
+    for (const [{ name, peek }, layout, blocks] of candidates) {
+      attempt(name, () => {
+        if (!layout.hasIntactFilters(peek, ...blocks) || !layout.hasIntactIndex(peek, reader))
+          throw new Malformed('its filter or its index does not match its checksum')
+      })
     }
   }
 
@@ -108,112 +151,64 @@ export class ReadVerifier {
     this.#files.closeAll()
   }
 
-  #layoutOf(table: TableFile, read: ReadFile): TableLayout {
+  #verifyStretches(table: Table, stretches: readonly Stretch[], isReverse = false): void {
     const known = this.#layouts.get(table)
-    if (known?.hasIntactIndex(read)) return known
-    const index = new TableIndex(table.bytes, read, { checksFilter: false })
-    return this.#layouts.set(table, new TableLayout(index))
+    const isOneKey = stretches[0]?.[0] === stretches.at(-1)?.[1]
+    const isValid = known?.hasIntactIndex(table.peek, isOneKey ? 'get' : 'page')
+    const layout = known && isValid ? known : this.#loadLayout(table, known?.filters !== undefined)
+    let checked = 0
+    for (const [first, last] of stretches) {
+      if (compareBytes(last, table.span.start) < 0) continue
+      const [start, end] = layout.blocksOf(first, last)
+      // An iterator rests on the next block too; see TableNeighbours.
+      const from = Math.max(checked, isReverse ? start - 1 : start)
+      checked = Math.min(end + 1, layout.offsets.length - 1)
+      this.#verifyBlocks(table, layout, from, checked)
+    }
+  }
+
+  #loadLayout(table: Table, hasFilters: boolean): TableLayout {
+    return this.#layouts.set(table, new TableLayout(table.bytes, this.#readerOf(table), hasFilters))
+  }
+
+  /** Confines the damaged blocks from `from` up to `to`, or throws Malformed. */
+  #verifyBlocks(table: Table, layout: TableLayout, from: number, to: number): void {
+    if (this.#areIntact(table, layout, from, to)) return
+    const read = this.#readerOf(table)
+    const index = new TableIndex(table.bytes, read)
+    index.checkBlocks(read, from, to, (block) => this.#deps.confine(table, block))
   }
 
   /** Reads consecutive blocks together. */
-  #areIntact(name: string, { offsets }: TableLayout, from: number, to: number): boolean {
-    const offsetOf = (block: number): number => offsets[block] as number
+  #areIntact({ peek }: Table, layout: TableLayout, from: number, to: number): boolean {
+    const offsetOf = (block: number): number => layout.offsets[block] as number
     for (let block = from; block < to;) {
       const start = offsetOf(block)
       let end = block + 1
       while (end < to && offsetOf(end + 1) - start <= BUFFER_BYTES) end++
-      const length = offsetOf(end) - start
-      const space = length > BUFFER_BYTES ? new Uint8Array(length) : this.#buffer
-      const bytes = this.#files.readInto(name, start, space.subarray(0, length))
-      if (bytes.length < length) return false
+      const bytes = peek(start, offsetOf(end))
+      if (bytes.length < offsetOf(end) - start) return false
       for (; block < end; block++) {
         const stored = bytes.subarray(offsetOf(block) - start, offsetOf(block + 1) - start)
-        if (!isIntactBlock(stored)) return false
+        if (!layout.isIntactBlock(block, stored)) return false
       }
     }
     return true
   }
 
+  #readerOf({ name }: Table): ReadFile {
+    return (start, end) => this.#files.read(name, start, end - start)
+  }
+
+  #peek(name: string, start: number, end: number): Uint8Array {
+    if (end - start > BUFFER_BYTES) return this.#files.read(name, start, end - start)
+    return this.#files.readInto(name, start, this.#buffer.subarray(0, end - start))
+  }
+
   /** After a compaction, only its link keeps a table. */
   #pathOf(name: string): string {
-    const link = name.endsWith('.ldb') && this.#links.pathOf(Number.parseInt(name, 10))
-    return link && fs.existsSync(link) ? link : path.join(this.#directory, name)
-  }
-}
-
-/**
- * Where the blocks of a table are, and roughly which keys they have. The index itself can be twenty
- * times as large as its table, if long keys differ only at their ends.
- */
-class TableLayout {
-  /** Where each block begins, and where the last one ends. */
-  readonly offsets: Uint32Array
-  /** The blocks form runs. No key of a run is above its separator, or below the one before. */
-  readonly #runEnds: Uint32Array
-  readonly #separatorEnds: Uint32Array
-  readonly #separators: Uint8Array
-  readonly #indexBlock: TableIndex['position']
-  #checkedAt = performance.now()
-
-  constructor(index: TableIndex) {
-    const count = index.blockCount
-    const offsets = new Uint32Array(count + 1)
-    const [runEnds, separatorEnds] = [[0], [0]]
-    const separators = new Uint8Array(Math.ceil(index.position.start / BYTES_PER_SEPARATOR_BYTE))
-    const reader = new BlockReader().reset(index.contents)
-    for (let block = 1, runStart = 0, used = 0; reader.next(); block++) {
-      const location = new ByteReader(reader.value)
-      const end = location.varint() + location.varint() + BLOCK_TRAILER_BYTES
-      const separator = withoutSuffix(reader.key)
-      offsets[block] = end
-      if (block === count || end - runStart < BYTES_PER_SEPARATOR_BYTE * separator.length) continue
-      separators.set(separator, used)
-      used += separator.length
-      runStart = end
-      runEnds.push(block)
-      separatorEnds.push(used)
-    }
-    this.offsets = offsets
-    this.#runEnds = Uint32Array.from([...runEnds, count])
-    this.#separatorEnds = Uint32Array.from(separatorEnds)
-    this.#separators = separators.slice(0, separatorEnds.at(-1))
-    this.#indexBlock = index.position
-  }
-
-  get bytes(): number {
-    return this.offsets.byteLength + 2 * this.#runEnds.byteLength + this.#separators.length
-  }
-
-  hasIntactIndex(read: ReadFile): boolean {
-    const now = performance.now()
-    if (now - this.#checkedAt < INDEX_TRUSTED_MS) return true
-    const { start, end } = this.#indexBlock
-    const block = read(start, end)
-    if (block.length < end - start || !isIntactBlock(block)) return false
-    this.#checkedAt = now
-    return true
-  }
-
-  /**
-   * The blocks from `from` up to `to` have all keys from `first` to `last`. They include the next
-   * block, because an iterator ends too early if damage has lowered the first key there.
-   */
-  blocksOf(first: Uint8Array, last: Uint8Array): readonly [from: number, to: number] {
-    const count = this.#separatorEnds.length - 1
-    const firstRun = firstIndex(count, (run) => this.#compare(run, first) >= 0)
-    const lastRun = firstIndex(count, (run) => this.#compare(run, last) > 0)
-    const to = Math.min((this.#runEnds[lastRun + 1] as number) + 1, this.offsets.length - 1)
-    return [this.#runEnds[firstRun] as number, to]
-  }
-
-  /** Compares the separator of `run` with `key`. A view of it would cost more than that. */
-  #compare(run: number, key: Uint8Array): number {
-    const start = this.#separatorEnds[run] as number
-    const length = (this.#separatorEnds[run + 1] as number) - start
-    for (let i = 0; i < length && i < key.length; i++) {
-      const difference = (this.#separators[start + i] as number) - (key[i] as number)
-      if (difference !== 0) return difference
-    }
-    return length - key.length
+    const { directory, links } = this.#deps
+    const link = name.endsWith('.ldb') && links.pathOf(Number.parseInt(name, 10))
+    return link && fs.existsSync(link) ? link : path.join(directory, name)
   }
 }

@@ -2,33 +2,25 @@ import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault, type Done } from '../../../../base/platform/disk.ts'
 import { errorCode, errorMessage } from '../../../../base/platform/errors.ts'
-import { LruMap } from '../../../../base/platform/lru-map.ts'
 import type { TableCheck } from '../../../../base/platform/state-store.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { damagedFile } from '../../disk/file-errors.ts'
 import { StoreDamaged } from '../../errors.ts'
-import { IntervalTree } from '../../structures/interval-tree.ts'
 import {
   type ConfineDamage,
   checkTable,
   checkWriteAheadLogs,
   type Manifest,
   readManifest,
-  type TableFile,
-  TableIndex
+  type TableFile
 } from '../formats/file-formats.ts'
 import { currentManifest, fileName, writeAheadLogs } from '../formats/file-names.ts'
-import { withFileReader } from '../formats/file-reader.ts'
 import type { TableLinks } from './table-links.ts'
 
-/** The memory for the indexes of unverified tables. One usually takes about 20 KiB. */
-const INDEX_BYTES_MAX = 32 * 1024 * 1024
-
 /**
- * Verifies the LevelDB tables that existed before the store was opened. Each block is verified
- * before a read relies on it. Methods return faults instead of throwing. A hard link keeps each
- * table until it is verified, because a compaction would copy damaged data to a new table with
- * valid checksums and delete the old one.
+ * Verifies the LevelDB tables that existed before the store was opened. Methods return faults
+ * instead of throwing. A hard link keeps each table until it is verified, because a compaction
+ * would copy damaged data to a new table with valid checksums and delete the old one.
  */
 export class TableVerifier {
   /** Deals with damaged data blocks. By default, each is a fault. */
@@ -36,12 +28,7 @@ export class TableVerifier {
   readonly #directory: string
   readonly #linkPrefix: string
   readonly #links: TableLinks
-  readonly #unverified = new IntervalTree<TableFile>()
-  readonly #indexes = new LruMap<TableFile, TableIndex>(
-    INDEX_BYTES_MAX,
-    (_, { contents }) => contents.length
-  )
-  #manifest: string | undefined
+  readonly #unverified = new Set<TableFile>()
   #manifestBytes = 0
 
   /**
@@ -66,32 +53,15 @@ export class TableVerifier {
     return this.#unverified.size === 0
   }
 
-  /** Call after reading the keys from `first` to `last`, and before using the result. */
-  verifyRange(first: Uint8Array, last: Uint8Array): DiskFault | undefined {
-    let fault = this.verifyCompacted()
-    for (const table of this.#unverified.overlapping(first, last)) {
-      fault ??= this.#verifyBlocks(table, first, last)
-    }
-    return fault
-  }
-
   /**
    * Verifies the tables that a compaction has replaced, because it could have spread damage from
    * them to other key ranges.
    */
-  verifyCompacted(): DiskFault | undefined {
-    if (this.isDone) return undefined
-    try {
-      this.#manifest ??= currentManifest(this.#directory)
-      const { size } = fs.statSync(path.join(this.#directory, this.#manifest))
-      if (size === this.#manifestBytes) return undefined
-      const { tables } = readManifest(this.#read(this.#manifest))
-      const fault = this.#verify([...this.#unverified].filter(({ number }) => !tables.has(number)))
-      if (fault === undefined) this.#manifestBytes = size
-      return fault
-    } catch (error) {
-      return this.#faultOf(this.#manifest ?? 'CURRENT', error)
-    }
+  verifyCompacted({ bytes, tables }: Manifest): DiskFault | undefined {
+    if (this.isDone || bytes === this.#manifestBytes) return undefined
+    const fault = this.#verify([...this.#unverified].filter(({ number }) => !tables.has(number)))
+    if (fault === undefined) this.#manifestBytes = bytes
+    return fault
   }
 
   /** Verifies one more table, and does not block the event loop while it reads the file. */
@@ -126,25 +96,11 @@ export class TableVerifier {
         checkTable(contents ?? fs.readFileSync(this.#linkOf(table)), table, this.confine)
         this.#links.removeFile(this.#linkOf(table))
         this.#unverified.delete(table)
-        this.#indexes.delete(table)
       } catch (error) {
         return this.#faultOf(fileName(table.number, 'ldb'), error)
       }
     }
     return undefined
-  }
-
-  #verifyBlocks(table: TableFile, first: Uint8Array, last: Uint8Array): DiskFault | undefined {
-    try {
-      withFileReader(this.#linkOf(table), (read) => {
-        const index =
-          this.#indexes.get(table) ?? this.#indexes.set(table, new TableIndex(table.bytes, read))
-        index.checkBlocks(read, first, last, (block) => this.confine(table, block))
-      })
-      return undefined
-    } catch (error) {
-      return this.#faultOf(fileName(table.number, 'ldb'), error)
-    }
   }
 
   #linkOf({ number }: TableFile): string {

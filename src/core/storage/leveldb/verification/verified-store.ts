@@ -12,7 +12,7 @@ import { realTimers } from '../../../../base/platform/system.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { ignoringFileErrors, isFileError } from '../../disk/file-errors.ts'
 import { StoreDamaged, StoreNeedsRestart } from '../../errors.ts'
-import type { Stretch, VerifyRead } from '../database/pages.ts'
+import type { ReadChecks, Stretch } from '../database/pages.ts'
 import { Manifest } from '../formats/file-formats.ts'
 import { currentManifest, fileName, LINK_PREFIX } from '../formats/file-names.ts'
 import { BlockDamage } from '../repair/block-damage.ts'
@@ -21,6 +21,7 @@ import { readMarker, removeMarker, writeMarker } from '../repair/marker.ts'
 import { openSafeLevel, type SafeLevelOptions } from '../repair/safe-level.ts'
 import { correctLogFiles, repairTables } from '../repair/table-repair.ts'
 import { CompactionVerifier, verifyLeftovers } from './compaction-verifier.ts'
+import type { ReadVerifier, ReadVerifierLimits } from './read-verifier.ts'
 import { removeLinks, TableLinks } from './table-links.ts'
 import { TableVerifier, tableChecks, verifyAllTables } from './table-verifier.ts'
 
@@ -33,21 +34,19 @@ import { TableVerifier, tableChecks, verifyAllTables } from './table-verifier.ts
  */
 const INHERIT_BYTES_MIN = 4 * 1024 * 1024
 /** The pause between tables that are verified in the background. Verifying one takes about 3 ms. */
-const PAUSE_MS = 10
-/** The same if the check need not hurry. */
-const IDLE_PAUSE_MS = 200
-/**
- * The check hurries only while it saves reads from verifying their own blocks: at least this many
- * since the last table. Reads at a cached location need no table, and are only slowed down by it.
- */
-const HURRYING_READS_MIN = 8
+const PAUSE_MS = 200
 /**
  * If a compacted table could not be verified, all rows are checked after this delay. The delay lets
  * one check cover further such tables.
  */
 const ROW_CHECK_DELAY_MS = 60_000
 
+/** Enough for a store of some hundred MiB. */
+const READ_LIMITS: ReadVerifierLimits = { layoutBytesMax: 16 * 1024 * 1024, openFilesMax: 16 }
+
 interface VerifiedLevelOptions extends SafeLevelOptions {
+  /** Default READ_LIMITS. Beyond them, a read must open a table or parse its index. */
+  readonly readLimits?: ReadVerifierLimits
   /** Overrides INHERIT_BYTES_MIN, for tests. */
   readonly inheritBytesMin?: number
   /** Deleted tables are kept for verification only while twice this much disk space is free. */
@@ -81,34 +80,30 @@ export async function openVerifiedLevel(
   let tables: TableVerifier | undefined
   let store: StateStore
   let hasDamage: boolean
-  let verifyRead: VerifyRead = () => {}
+  const checks = new StoreChecks()
   try {
     await correctLogFiles(directory, options.logger)
     await options.repairLogs?.()
     if (isLarge()) tables = inheritVerification(directory, prefix, links)
     hasDamage = tables === undefined && (await repairTables(directory, options))
     await watching
-    store = await openSafeLevel(directory, { ...options, verifyRead: (read) => verifyRead(read) })
+    store = await openSafeLevel(directory, { ...options, checks })
   } catch (error) {
     await release()
     throw error
   }
   removeLinks(directory, (name) => !name.startsWith(prefix))
-  const blocks = new BlockDamage(directory, store)
-  const verification = new Verification(directory, { tables, links, blocks, hasDamage }, timers)
-  verifyRead = (stretches) => throwIfAny(verification.verifyRead(stretches))
-  const get = (key: Uint8Array): Uint8Array | undefined => {
-    const value = store.get(key)
-    if (verification.hasUnverifiedTables) throwIfAny(verification.verifyGet(key))
-    return value
-  }
+  const blocks = new BlockDamage(directory, { get: (key) => checks.skipping(() => store.get(key)) })
+  const parts = { tables, links, blocks, hasDamage, limits: options.readLimits ?? READ_LIMITS }
+  const verification = new Verification(directory, parts, timers)
+  checks.verification = verification
   const write: StateStore['write'] = (batch, done) => {
     if (!isLarge()) for (const { key, value } of batch) bytes += key.length + (value?.length ?? 0)
     if (isLarge()) void links.watch()
     links.onChange?.()
     store.write(batch, done)
   }
-  return { ...store, verification, get, write, close: closerOf(store, verification, release) }
+  return { ...store, verification, write, close: closerOf(store, verification, release) }
 }
 
 function closerOf(
@@ -125,8 +120,29 @@ function closerOf(
   }
 }
 
-function throwIfAny(fault: DiskFault | undefined): void {
-  if (fault !== undefined) throw fault
+/** Passes the reads of a store to its verification, which exists only once the store is open. */
+class StoreChecks implements ReadChecks {
+  verification: Verification | undefined
+
+  verifyGet(key: Uint8Array, isFound: boolean): void {
+    this.verification?.verifyRead(key, (reads) => reads.verifyGet(key, isFound))
+  }
+
+  verifyRead(stretches: readonly Stretch[], isReverse = false): void {
+    const [first] = stretches[0] as Stretch
+    this.verification?.verifyRead(first, (reads) => reads.verifyRead(stretches, isReverse))
+  }
+
+  /** For the lookups that attribute a damaged block, which could otherwise meet it again. */
+  skipping<T>(read: () => T): T {
+    const { verification } = this
+    this.verification = undefined
+    try {
+      return read()
+    } finally {
+      this.verification = verification
+    }
+  }
 }
 
 /**
@@ -176,6 +192,7 @@ interface VerificationParts {
   readonly blocks: BlockDamage
   /** Whether a damaged block was seen before the store was opened. */
   readonly hasDamage: boolean
+  readonly limits: ReadVerifierLimits
 }
 
 class Verification implements StoreVerification {
@@ -195,14 +212,13 @@ class Verification implements StoreVerification {
   #confirmed: { onFault(fault: DiskFault): void; verifyRows: RowCheck | undefined } | undefined
   #isRevoked = false
   #suspensions = 0
-  #checkedReads = 0
   #isStopped = false
   #cancelTableCheck: Cancel | undefined
   /** Set from the scheduling of a row check until its end, so that only one runs at a time. */
   #cancelRowCheck: Cancel | undefined
 
   constructor(directory: string, parts: VerificationParts, timers: Timers) {
-    const { tables, links, blocks } = parts
+    const { tables, links, blocks, limits } = parts
     this.#hasDamage = parts.hasDamage
     this.#blocks = blocks
     if (tables !== undefined) tables.confine = blocks.confine
@@ -210,37 +226,26 @@ class Verification implements StoreVerification {
     this.isInherited = tables !== undefined
     this.#directory = directory
     this.#tables = tables
-    this.#compactions = new CompactionVerifier(
+    this.#compactions = new CompactionVerifier({
+      ...limits,
       directory,
       links,
-      () => this.#onProgress(),
-      blocks.confine
-    )
+      onProgress: () => this.#onProgress(),
+      confine: blocks.confine
+    })
     this.#compactions.drain()
     if (!this.isInherited) this.#endFirstRowCheck = this.#compactions.beginRowCheck()
     links.onChange = () => this.#compactions.poll()
   }
 
-  get hasUnverifiedTables(): boolean {
-    return this.#tables?.isDone === false
-  }
-
-  /** Verifies only the tables of an earlier process, because all would cost several gets. */
-  verifyGet(key: Uint8Array): DiskFault | undefined {
-    this.#checkedReads++
-    return this.#blocks.during(key, () => this.#tables?.verifyRange(key, key))
-  }
-
-  verifyRead(stretches: readonly Stretch[]): DiskFault | undefined {
-    const [first] = stretches[0] as Stretch
-    return this.#blocks.during(
+  /** Call after a read that began at the key `first`. Throws DiskFault. */
+  verifyRead(first: Uint8Array, verify: (reads: ReadVerifier) => void): void {
+    const compactions = this.#compactions
+    const fault = this.#blocks.during(
       first,
-      () => this.#tables?.verifyCompacted() ?? this.#compactions.verifyRead(stretches)
+      () => compactions.verifyRead(verify) ?? this.#tables?.verifyCompacted(compactions.manifest)
     )
-  }
-
-  verifyKey(key: Uint8Array): DiskFault | undefined {
-    return this.verifyRead([[key, key]])
+    if (fault !== undefined) throw fault
   }
 
   confirm(onFault: (fault: DiskFault) => void, verifyRows?: RowCheck): void {
@@ -248,11 +253,8 @@ class Verification implements StoreVerification {
     const proceed = (fault?: DiskFault): void => {
       if (this.#isStopped) return
       if (fault !== undefined) this.#fail(fault)
-      else if (tables?.isDone === false) {
-        const pauseMs = this.#checkedReads >= HURRYING_READS_MIN ? PAUSE_MS : IDLE_PAUSE_MS
-        this.#checkedReads = 0
-        this.#cancelTableCheck = this.#timers.after(pauseMs, () => tables.verifyNext(proceed))
-      }
+      else if (tables?.isDone === false)
+        this.#cancelTableCheck = this.#timers.after(PAUSE_MS, () => tables.verifyNext(proceed))
     }
     this.#endFirstRowCheck?.()
     this.#confirmed = { onFault, verifyRows }

@@ -95,7 +95,6 @@ test('a key that never reached the store gets no tombstone', () => {
     onDirty: () => {},
     onStoreChanged: () => {},
     onDamage: () => {},
-    verifyAbsence: () => {},
     largeRowSizes: new LargeRowSizes()
   }
   const table = new GroupCache(1, {

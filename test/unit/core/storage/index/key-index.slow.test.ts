@@ -257,8 +257,7 @@ function withVerification(harness: IndexHarness): { restart(): void } {
   const restart = (): void => {
     const verification: Partial<StoreVerification> = {
       isInherited: suspensions === 0,
-      suspend,
-      verifyKey: () => undefined
+      suspend
     }
     suspensions = 0
     Object.assign(harness.base.store, { verification })

@@ -2,7 +2,7 @@ import fs from 'node:fs'
 import os from 'node:os'
 import path from 'node:path'
 import { afterAll, expect, test } from 'vitest'
-import type { DiskFault } from '../../../../../../src/base/platform/disk.ts'
+import { DiskFault } from '../../../../../../src/base/platform/disk.ts'
 import { type Random, seededRandom } from '../../../../../../src/base/platform/random.ts'
 import {
   type KeyRange,
@@ -36,7 +36,7 @@ import {
   type FilePart
 } from '../../../../../support/storage/file-damage.ts'
 
-// Goal: after a bit flips under an open store, a page is right, or the damage has been reported.
+// Goal: after a bit flips under an open store, a read is right, or the damage has been reported.
 // Method: real LevelDB with several versions of its keys in several tables, and a model.
 
 type Row = readonly [key: Uint8Array, value: Uint8Array]
@@ -124,11 +124,20 @@ function flipBit(part: FilePart, random: Random): void {
   else changeBytes({ file, offset: offset + at, length: 1 }, () => byte)
 }
 
+function getOrFault(store: StateStore, key: Uint8Array): Uint8Array | DiskFault | undefined {
+  try {
+    return store.get(key)
+  } catch (error) {
+    if (error instanceof DiskFault) return error
+    throw error
+  }
+}
+
 const textOf = (rows: readonly (readonly unknown[])[]): string[] =>
   rows.map((row) => row.map((bytes) => keyText(bytes as Uint8Array).slice(-8)).join())
 
 test.each(Object.keys(SHAPES) as (keyof typeof SHAPES)[])(
-  'no page and no verified lookup of %s is wrong without a report',
+  'no page and no get of %s is wrong without a report',
   async (shape) => {
     const original = path.join(root, shape)
     const rows = await fill(original, shape)
@@ -154,8 +163,9 @@ test.each(Object.keys(SHAPES) as (keyof typeof SHAPES)[])(
         if (found instanceof Error) isReported = true
         else if (!isReported) expect(textOf(found), `seed ${seed}`).toEqual(textOf(expected))
         const [key, value] = pick(random, rows)
-        if (!isReported && store.verification.verifyKey(key) === undefined && !isReported)
-          expect(store.get(key), `seed ${seed}`).toEqual(value)
+        const got = getOrFault(store, key)
+        if (got instanceof Error) isReported = true
+        else if (!isReported) expect(got, `seed ${seed}`).toEqual(value)
       }
       reports += Number(isReported)
       await closeStore(store)
@@ -166,30 +176,37 @@ test.each(Object.keys(SHAPES) as (keyof typeof SHAPES)[])(
   120_000
 )
 
-test('a page notices a lowered key at the start of the block after its range', async () => {
-  const directory = fs.mkdtempSync(path.join(root, 'lowered-'))
-  const keyOf = (text: string): Uint8Array => concatBytes([statePrefix(1, 0), utf8(text)])
-  const write = (store: StateStore, ...texts: string[]) =>
+const FILLER = 'a'.repeat(5_000)
+
+// A key of 5,000 bytes ends its block. The range of the page has "mm", which is in no table.
+test.each([
+  ['block', 'after', [`mm${FILLER}`, 'zebra'], 'zeb', ':'],
+  ['table', 'after', ['zebra'], 'zeb', ':'],
+  ['block', 'before', [`bcd${FILLER}`, 'zebra'], 'bcd', 'r'],
+  ['table', 'before', ['bcd'], 'bcd', 'r']
+])('a page notices a moved key in the %s %s its range', async (_, side, keys, text, damage) => {
+  const directory = fs.mkdtempSync(path.join(root, 'moved-'))
+  const keyOf = (name: string): Uint8Array => concatBytes([statePrefix(1, 0), utf8(name)])
+  const write = (store: StateStore, names: readonly string[]) =>
     new Promise((done) =>
       store.write(
-        texts.map((one) => ({ key: keyOf(one), value: utf8('v') })),
+        names.map((one) => ({ key: keyOf(one), value: utf8('v') })),
         done
       )
     )
   const first = await open(directory)
-  // The first key fills a block, whose separator is "b".
-  await write(first, 'a'.repeat(5_000), 'zebra')
+  await write(first, keys)
   await closeStore(first)
   const store = await open(directory)
-  await write(store, 'ab')
+  await write(store, ['mm'])
   const file = path.join(
     directory,
     fs.readdirSync(directory).find((it) => it.endsWith('.ldb')) ?? ''
   )
   const descriptor = fs.openSync(file, 'r+')
-  fs.writeSync(descriptor, ':', fs.readFileSync(file).indexOf('zeb'))
+  fs.writeSync(descriptor, damage, fs.readFileSync(file).indexOf(text))
   fs.closeSync(descriptor)
-  const range = { gte: keyOf('ab'), lt: keyOf('ac') }
+  const range = { gte: keyOf('mm'), lt: keyOf('mn'), reverse: side === 'before' }
   const fault = await new Promise((done) => readLatestPage(store, range, 9, done))
   await closeStore(store)
   expect(String(fault)).toMatch(/checksum/)

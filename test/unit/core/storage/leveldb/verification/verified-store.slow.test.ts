@@ -97,7 +97,7 @@ test('opening verifies no table, and a read only the blocks that may hold its ke
   expect(filesOf(directory, /^unverified/)).toEqual([])
 })
 
-test('every read that depends on a damaged block fails, also for an absent key', async () => {
+test('every read that depends on a damaged block fails', async () => {
   const all = { gte: utf8('a'), lt: utf8('z') }
   for (const [range, upToDamage] of [
     [all, 26],
@@ -110,9 +110,9 @@ test('every read that depends on a damaged block fails, also for an absent key',
     await closeStore(store)
   }
   const store = await open(withDamagedB())
-  for (const key of ['b15', 'b14 absent']) {
-    expect(() => store.get(utf8(key))).toThrow(/\.ldb is damaged.*empty data directory/)
-  }
+  // The filter rules this key out, so its block is not read.
+  expect(store.get(utf8('b14 absent'))).toBeUndefined()
+  expect(() => store.get(utf8('b15'))).toThrow(/\.ldb is damaged.*empty data directory/)
   await closeStore(store)
 })
 
@@ -173,7 +173,6 @@ test.each([true, false])(
     const { directory, store } = await openUnwatched()
     if (!isIntact) damageKey(directory)
     await compact(store)
-    expect(store.get(utf8('b15')) !== undefined).toBe(isIntact)
     const crashed = copyOf(directory)
     await closeStore(store)
     expect([await isInherited(directory), await isInherited(crashed)]).toEqual([isIntact, isIntact])
