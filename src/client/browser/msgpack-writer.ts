@@ -74,14 +74,13 @@ function writeNumber(writer: ByteWriter, value: number): void {
 function writeDate(writer: ByteWriter, ms: number): void {
   const seconds = Math.floor(ms / 1_000)
   const nanoseconds = (ms - seconds * 1_000) * 1_000_000
-  if (seconds >>> 0 !== seconds) {
+  if (seconds < 0 || seconds >= 2 ** 34) {
     writeInteger(writer.u8(0xc7).u8(12).u8(TIMESTAMP), nanoseconds, 4)
     writeInteger(writer, seconds, 8)
-  } else if (nanoseconds === 0) writeInteger(writer.u8(0xd6).u8(TIMESTAMP), seconds, 4)
-  else {
-    writeInteger(writer.u8(0xd7).u8(TIMESTAMP), nanoseconds * 4, 4)
-    writeInteger(writer, seconds, 4)
-  }
+  } else if (nanoseconds === 0 && seconds < 2 ** 32)
+    writeInteger(writer.u8(0xd6).u8(TIMESTAMP), seconds, 4)
+  else
+    writeInteger(writer.u8(0xd7).u8(TIMESTAMP), (BigInt(nanoseconds) << 34n) | BigInt(seconds), 8)
 }
 
 /** Big endian, in two's complement. */
