@@ -1,9 +1,11 @@
 // `npm run archive`: builds keymesh-VERSION-linux-ARCH.tar.gz and its checksum, for the processor
-// of this machine. An argument names another directory for the two files.
+// of this machine, with the Node.js that runs this script. An argument names another directory for
+// the two files.
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import {
   cpSync,
+  existsSync,
   globSync,
   mkdtempSync,
   readFileSync,
@@ -13,7 +15,6 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join, relative, resolve } from 'node:path'
-import { ARCHIVE_NODE, download } from './download.ts'
 
 const PLATFORM = `linux-${process.arch}`
 /** Where Debian, Fedora and Arch Linux keep the licence of GCC's libatomic. */
@@ -64,8 +65,8 @@ function isShipped(path) {
 }
 
 /** Node.js needs libatomic, which a plain Debian lacks. Returns its path on this machine. */
-function copyLibatomic(node, directory) {
-  const libraries = execFileSync('ldd', [node], { encoding: 'utf8' })
+function copyLibatomic(directory) {
+  const libraries = execFileSync('ldd', [process.execPath], { encoding: 'utf8' })
   const library = /libatomic\.so\.1 => (\/\S+)/.exec(libraries)?.[1]
   const licenses = globSync(LIBATOMIC_LICENSES)
   if (library === undefined || licenses.length === 0)
@@ -75,12 +76,25 @@ function copyLibatomic(node, directory) {
   return library
 }
 
-function assemble(root, node) {
+/** The builds of distributions link to libraries, such as OpenSSL, that a plain machine lacks. */
+const needsSharedLibraries = Object.entries(process.config.variables).some(
+  ([name, value]) => name.startsWith('node_shared') && value === true
+)
+
+function copyNode(directory) {
+  cpSync(process.execPath, join(directory, 'node'))
+  const license = resolve(process.execPath, '..', '..', 'LICENSE')
+  if (existsSync(license)) return cpSync(license, join(directory, 'LICENSE'))
+  const url = `https://github.com/nodejs/node/blob/${process.version}/LICENSE`
+  writeFileSync(join(directory, 'LICENSE'), `The licence of Node.js is at ${url}\n`)
+  console.error(`${license} is missing, so the archive only links to the licence of Node.js`)
+}
+
+function assemble(root) {
   for (const path of [...packageFiles(), ...dependencies()])
     cpSync(path, join(root, path), { recursive: true, filter: isShipped })
-  cpSync(join(node, 'bin', 'node'), join(root, 'libexec', 'node'))
-  cpSync(join(node, 'LICENSE'), join(root, 'libexec', 'LICENSE'))
-  const libatomic = copyLibatomic(join(node, 'bin', 'node'), join(root, 'libexec', 'lib'))
+  copyNode(join(root, 'libexec'))
+  const libatomic = copyLibatomic(join(root, 'libexec', 'lib'))
   writeFileSync(join(root, 'bin', 'keymesh'), launcher(libatomic), { mode: 0o755 })
 }
 
@@ -88,11 +102,17 @@ if (process.platform !== 'linux') {
   console.error(`the archive is built on Linux, and this is ${process.platform}`)
   process.exit(1)
 }
+if (needsSharedLibraries) {
+  console.error(
+    `${process.execPath} needs shared libraries; build the archive with Node.js from nodejs.org`
+  )
+  process.exit(1)
+}
 const name = `keymesh-${readJson('package.json').version}-${PLATFORM}`
 const archive = resolve(process.argv[2] ?? '.', `${name}.tar.gz`)
 const staging = mkdtempSync(join(tmpdir(), 'keymesh-archive-'))
 try {
-  assemble(join(staging, name), await download(`node-${PLATFORM}@${ARCHIVE_NODE}`))
+  assemble(join(staging, name))
   const args = [...TAR_FLAGS, '--mode=u=rwX,go=rX', '-czf', archive, '-C', staging, name]
   execFileSync('tar', args, { stdio: 'inherit' })
 } finally {

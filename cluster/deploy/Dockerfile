@@ -3,7 +3,8 @@
 FROM node:26-bookworm-slim AS archive
 WORKDIR /source
 COPY . .
-# In a clone, this builds the release archive. An unpacked archive is taken as it is.
+# In a clone, this builds the release archive with the Node.js of this image. An unpacked archive
+# is taken as it is.
 RUN if [ -e bin/keymesh ]; then cp -a /source /archive; else \
   npm ci --ignore-scripts && npm run archive && mkdir /archive \
   && tar -xzf keymesh-*.tar.gz -C /archive --strip-components=1; fi

@@ -3,12 +3,16 @@ import { cpSync, existsSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { installNode, OLDEST_NODE } from '../../../scripts/download.ts'
 import { NodeSandbox } from '../../support/processes/harness.ts'
+import {
+  installNode,
+  OLDEST_NODE,
+  UNSUPPORTED_NODE
+} from '../../support/processes/node-versions.ts'
 import { Consumer } from '../consumer.ts'
 
 // The package builds from a clone without node_modules, as in `npm install git+…` and `npm pack`,
-// and runs on the oldest Node.js that it allows.
+// and runs on an early Node.js 26.
 
 const run = promisify(execFile)
 const ROOT = resolve(import.meta.dirname, '../../..')
@@ -73,9 +77,11 @@ test('each way to begin names the cause on an older Node.js', async () => {
       () => simulate({}, () => {})
     ]) await begin().catch(({ code, message }) => console.log(code, message))`
   )
-  const { stdout } = await run(await installNode('24.18.1'), [program, data], { timeout: 60_000 })
+  const { stdout } = await run(await installNode(UNSUPPORTED_NODE), [program, data], {
+    timeout: 60_000
+  })
   expect(stdout).toBe(
-    'invalid_argument KeyMesh needs Node.js 26 or newer; this is 24.18.1\n'.repeat(4)
+    `invalid_argument KeyMesh needs Node.js 26 or newer; this is ${UNSUPPORTED_NODE}\n`.repeat(4)
   )
   expect(existsSync(data)).toBe(false)
 })

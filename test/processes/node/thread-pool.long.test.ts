@@ -3,8 +3,8 @@ import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import process from 'node:process'
 import { expect, test } from 'vitest'
-import { installNode, OLDEST_NODE } from '../../../scripts/download.ts'
 import { BIN } from '../../support/processes/command.ts'
+import { installNode, OLDEST_NODE } from '../../support/processes/node-versions.ts'
 import { temporaryDirectory } from '../../support/storage/layouts.ts'
 
 // Goal: `keymesh start` has as many threads as its node assumes. Only Linux shows them.

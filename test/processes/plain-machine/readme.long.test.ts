@@ -14,7 +14,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, expect, onTestFinished, test } from 'vitest'
-import { ARCHIVE_NODE, download, installNode } from '../../../scripts/download.ts'
 import { outputPattern, parseCommands, parseExamples } from '../../docs/examples.ts'
 
 // Follows the README in a fresh Debian 12 that has only Node.js 26, its npm, git and curl. It needs
@@ -48,12 +47,10 @@ function inlineCommand(pattern: RegExp): string {
 async function bootstrap(): Promise<void> {
   // Node.js needs libatomic1.
   const packages = '--include=git,curl,ca-certificates,libatomic1'
-  const [node, npm] = await Promise.all([
-    installNode(ARCHIVE_NODE),
-    download('npm@11.21.3'),
-    run('debootstrap', ['--variant=minbase', packages, 'bookworm', root])
-  ])
-  cpSync(node, join(root, 'usr/local/bin/node'))
+  await run('debootstrap', ['--variant=minbase', packages, 'bookworm', root])
+  // The layout of an official Node.js, which must be the one that runs this test.
+  const npm = join(process.execPath, '../../lib/node_modules/npm')
+  cpSync(process.execPath, join(root, 'usr/local/bin/node'))
   cpSync(npm, join(root, 'usr/local/lib/node_modules/npm'), { recursive: true })
   for (const name of ['npm', 'npx'])
     symlinkSync(`../lib/node_modules/npm/bin/${name}-cli.js`, join(root, 'usr/local/bin', name))
