@@ -152,9 +152,7 @@ export class Grants {
   #review(client: Client, wanted: Subscription, current: Grant | undefined): void {
     const stored = this.#restoring.get(wanted)
     if (stored === undefined) return
-    const reviews = this.#reviews.get(client) ?? []
-    reviews.push({ stored, current })
-    this.#reviews.set(client, reviews)
+    this.#reviews.getOrInsert(client, []).push({ stored, current })
   }
 }
 

@@ -47,8 +47,7 @@ export class RedisPlacements {
     const storedKey = toByteString(key)
     const found = redisKeyOf(storedKey)
     if (found === undefined) return
-    const needed = this.#needed.get(found.database) ?? new Set()
-    this.#needed.set(found.database, needed)
+    const needed = this.#needed.getOrInsertComputed(found.database, () => new Set())
     if (isAtHome) needed.add(PLACEMENT.single)
     else if (UNSPREAD.storedKey(found.database, found.key) !== storedKey)
       needed.add(PLACEMENT.spread)

@@ -32,10 +32,9 @@ export class RevisionScale {
 
   add(revision: number): void {
     const index = Math.floor(revision / RANGE_REVISIONS)
-    const range = this.#ranges.get(index) ?? { lowest: revision, highest: revision }
+    const range = this.#ranges.getOrInsert(index, { lowest: revision, highest: revision })
     range.lowest = Math.min(range.lowest, revision)
     range.highest = Math.max(range.highest, revision)
-    this.#ranges.set(index, range)
   }
 
   startingAt(first: number): (revision: number) => number {

@@ -29,9 +29,7 @@ export async function findMisplacedVersions(
 ): Promise<MisplacedVersions> {
   const found: MisplacedVersions = { keys: new Map(), damaged: new Set() }
   const add = (table: TableFile, key: Uint8Array): void => {
-    const keys = found.keys.get(table) ?? []
-    keys.push(Uint8Array.from(key))
-    found.keys.set(table, keys)
+    found.keys.getOrInsert(table, []).push(Uint8Array.from(key))
   }
   for (const { table, key } of splitKeys(manifest)) add(table, key)
   let cursors = sortedLevels(manifest).map(

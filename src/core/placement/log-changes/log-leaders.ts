@@ -107,8 +107,6 @@ class LeaderLoads {
   }
 
   #loadOf(node: NodeId): LeaderLoad {
-    const load = this.#loads.get(node) ?? { partitions: 0, weight: 1, machine: { partitions: 0 } }
-    this.#loads.set(node, load)
-    return load
+    return this.#loads.getOrInsert(node, { partitions: 0, weight: 1, machine: { partitions: 0 } })
   }
 }

@@ -84,9 +84,7 @@ export class Majorities {
       const sets = this.votersOf(placement)
       for (const zone of new Set(sets.flat().map((node) => zones.get(node)))) {
         if (!zone || isMajorityOfAll(sets, (node) => zones.get(node) !== zone)) continue
-        const groups = critical.get(zone) ?? []
-        groups.push(placement.group)
-        critical.set(zone, groups)
+        critical.getOrInsert(zone, []).push(placement.group)
       }
     }
     return critical

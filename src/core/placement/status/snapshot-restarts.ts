@@ -44,9 +44,8 @@ export class SnapshotRestarts {
 
   #observe(sender: NodeId, { log, node, id }: SnapshotTransfer): void {
     const key = `${log} ${node}`
-    const attempts = this.#attempts.get(key) ?? { log, node, latest: new Map(), count: 0 }
+    const attempts = this.#attempts.getOrInsert(key, { log, node, latest: new Map(), count: 0 })
     if (attempts.latest.get(sender) !== id) attempts.count++
     attempts.latest.set(sender, id)
-    this.#attempts.set(key, attempts)
   }
 }

@@ -33,8 +33,7 @@ export class HistoryDrops {
 
   /** `logBytesMax` is the limit that the disk of `node` puts on the history of a log. */
   record({ node, bytes }: HistoryDrop, logBytesMax: number, now: number): void {
-    const drops = this.#byNode.get(node) ?? { bytes: 0, lastAt: now, loggedAt: -Infinity }
-    this.#byNode.set(node, drops)
+    const drops = this.#byNode.getOrInsert(node, { bytes: 0, lastAt: now, loggedAt: -Infinity })
     this.totalBytes += bytes
     drops.bytes += bytes
     drops.lastAt = now

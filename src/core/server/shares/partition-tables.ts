@@ -133,9 +133,7 @@ export class PartitionTables {
     const onEnd = (isServed: boolean): void => {
       if (!isServed) return
       const period = Math.floor(clock.peek() / PERIOD_MS) * PERIOD_MS
-      const held = this.#recentKeys.get(period) ?? new Holdings()
-      held.add(principal, count)
-      this.#recentKeys.set(period, held)
+      this.#recentKeys.getOrInsertComputed(period, () => new Holdings()).add(principal, count)
     }
     return { usage: this.#idempotencyKeys(), count, pending: this.#pending.keys, onEnd }
   }

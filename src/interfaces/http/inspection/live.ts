@@ -131,10 +131,9 @@ export class LiveStreams {
       if (!authorize(stream, subscription)) continue
       const { name } = subscription
       const id = `${name} ${JSON.stringify(TOPICS[name].variant?.(viewer))}`
-      const feed = this.#feeds.get(id) ?? newFeed()
+      const feed = this.#feeds.getOrInsertComputed(id, newFeed)
       const isDue =
         feed.event === undefined || (feed.usedAt < this.#ticks && this.#isDue(name, viewer))
-      this.#feeds.set(id, feed)
       feed.usedAt = this.#ticks
       subscription.feed = feed
       if (isDue && !feed.isReading) readings.push(this.#read(name, feed, viewer, round))

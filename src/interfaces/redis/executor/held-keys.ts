@@ -31,9 +31,8 @@ export class HeldKeys {
 
   /** Calls `done` when the key may be free. `retries` counts the call's earlier waits. */
   wait(storedKey: ByteString, retries: number, done: Done): void {
-    const waiting = this.#waiting.get(storedKey) ?? []
+    const waiting = this.#waiting.getOrInsert(storedKey, [])
     if (waiting.push(done) > 1) return
-    this.#waiting.set(storedKey, waiting)
     const { timers, random } = this.#deps
     const close = (): void => {
       if (this.#waiting.get(storedKey) === waiting) this.#waiting.delete(storedKey)

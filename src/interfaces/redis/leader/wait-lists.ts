@@ -24,9 +24,8 @@ export class WaitLists<Waiter extends { readonly since: number }> {
     const distinct = new Set(keys)
     this.#keysOf.set(waiter, distinct)
     for (const key of distinct) {
-      const list = this.#byKey.get(key) ?? []
+      const list = this.#byKey.getOrInsert(key, [])
       list.splice(list.findLastIndex(({ since }) => since <= waiter.since) + 1, 0, waiter)
-      this.#byKey.set(key, list)
     }
   }
 

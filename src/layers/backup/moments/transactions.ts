@@ -43,7 +43,7 @@ function divide(changes: readonly WatchedChange[], partitions: number) {
     const { key, position, details } = change
     const isSingle = details?.origin === SINGLE_COMMAND
     const id = isSingle ? `${partitionOf(key, partitions)} ${position}` : details?.origin
-    const node = nodes.get(id) ?? { changes: [], successors: [], predecessors: 0 }
+    const node = nodes.getOrInsert(id, { changes: [], successors: [], predecessors: 0 })
     const name = toByteString(key)
     const before = lastWriters.get(name) ?? node
     if (before !== node) {
@@ -51,7 +51,6 @@ function divide(changes: readonly WatchedChange[], partitions: number) {
       node.predecessors++
     }
     node.changes.push(change)
-    nodes.set(id, node)
     lastWriters.set(name, node)
   }
   // Each partition knows only its own order, so sort topologically. The loop extends its array.

@@ -39,9 +39,8 @@ export class AwaitedKeys {
   }
 
   add(storedKey: ByteString, queue: Queue): void {
-    const key = this.#awaited.get(storedKey) ?? { queues: new Set(), stopTimer: undefined }
+    const key = this.#awaited.getOrInsert(storedKey, { queues: new Set(), stopTimer: undefined })
     key.queues.add(queue)
-    this.#awaited.set(storedKey, key)
   }
 
   remove(storedKey: ByteString, queue: Queue): void {

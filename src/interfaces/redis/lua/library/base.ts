@@ -75,8 +75,7 @@ export function displayText(value: Value): string {
   if (value === null) return 'userdata: (nil)'
   if (typeof value === 'number') return numberText(value)
   if (typeof value === 'string' || typeof value === 'boolean') return String(value)
-  const address = addresses.get(value) ?? nextAddress++
-  addresses.set(value, address)
+  const address = addresses.getOrInsertComputed(value, () => nextAddress++)
   return `${typeName(value)}: 0x${address.toString(16).padStart(8, '0')}`
 }
 
