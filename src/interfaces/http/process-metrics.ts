@@ -2,7 +2,7 @@ import type { Registry } from '@prometheus-io/client'
 
 const RESOLUTION_MS = 10
 /** A scrape resets the event-loop delays, which read as NaN until two ticks have passed. */
-const SAMPLING_MS = 3 * RESOLUTION_MS
+const TICKS = 3
 
 let registry: Registry | undefined
 let scrape: Promise<string> | undefined
@@ -27,6 +27,6 @@ async function collect(): Promise<string> {
       eventLoopMonitoringPrecision: RESOLUTION_MS
     })
   }
-  await new Promise((resolve) => setTimeout(resolve, SAMPLING_MS))
+  for (let i = 0; i < TICKS; i++) await new Promise((resolve) => setTimeout(resolve, RESOLUTION_MS))
   return await registry.metrics()
 }
