@@ -1,4 +1,6 @@
+import { errorMessage } from '../../base/platform/errors.ts'
 import { errorOf, invalid } from '../../base/protocol/errors.ts'
+import { losslessText } from '../../base/protocol/lossless-text.ts'
 import type { KeyMesh, Lock, LockOptions } from '../api/api.ts'
 import type { Key } from '../api/key-api.ts'
 import { checkNames, checkValue } from '../calls/arguments.ts'
@@ -40,6 +42,9 @@ interface Candidacy {
 /** The delay between attempts is at most this share of the TTL, as for renewals. */
 const RETRY_SHARE = 1 / 20
 const RETRY_MS_MAX = 1_000
+/** A callback fails once or twice in an outage, which needs no warning. */
+const SILENT_FAILURES = 2
+const WARNING_INTERVAL_MS = 60_000
 const BUG_NAMES = /^(Assertion|Range|Reference|Syntax|Type)Error$/
 
 /**
@@ -50,7 +55,8 @@ const BUG_NAMES = /^(Assertion|Range|Reference|Syntax|Type)Error$/
  *
  * After a loss, any error of `run` counts as its effect, except the error of a bug, such as a
  * `TypeError` whose `cause` is not the abort. If the key is deleted, or overwritten without the
- * lease, the next renewal restores it. Rejects if it cannot write the key.
+ * lease, the next renewal restores it. Rejects if it cannot write the key. If `run` keeps failing
+ * or losing the lock, emits a process warning with the code `KEYMESH_HOLD`, at most once a minute.
  * @example
  * await hold(kv, 'scheduler', { value: address, signal }, (lock) => runTasks(lock))
  */
@@ -102,6 +108,10 @@ class Holder {
    */
   #grant: Grant | undefined
   #writtenToken = 0
+  /** Why the callback's latest run has ended without ending `hold`, until that is counted. */
+  #failure: { readonly reason: unknown } | undefined
+  #failures = 0
+  #warnedAt = Number.NEGATIVE_INFINITY
 
   constructor(kv: KeyMesh<Uint8Array>, client: ClientInternals<unknown>, candidacy: Candidacy) {
     this.#kv = kv
@@ -114,7 +124,10 @@ class Holder {
     const { runtime } = this.#kv
     const delayMs = Math.min(RETRY_MS_MAX, spec.ttlMs * RETRY_SHARE)
     try {
-      while (!(await this.#attempt())) await runtime.sleep(delayMs * runtime.random(), { signal })
+      while (!(await this.#attempt())) {
+        await runtime.sleep(delayMs * runtime.random(), { signal })
+        this.#reportFailure()
+      }
     } catch (error) {
       if (!signal.aborted || !followsAbort(error, signal)) throw error
     } finally {
@@ -155,7 +168,7 @@ class Holder {
   }
 
   async #call(held: HeldLock): Promise<void> {
-    const { key, value, signal, run } = this.#candidacy
+    const { key, value, signal } = this.#candidacy
     const lock = new LockHandle(key, held)
     const interrupt = (): void => held.interrupt(signal.reason)
     const unwritable = new AbortController()
@@ -172,7 +185,7 @@ class Holder {
         })
       }
       lock.signal.throwIfAborted()
-      await run(lock)
+      await this.#runCallback(lock)
     } catch (error) {
       if (!isInterruption(error, held)) throw error
       if (!unwritable.signal.aborted) throw lock.signal.reason
@@ -180,6 +193,31 @@ class Holder {
       signal.removeEventListener('abort', interrupt)
     }
     unwritable.signal.throwIfAborted()
+  }
+
+  async #runCallback(lock: Lock): Promise<void> {
+    const { run } = this.#candidacy
+    try {
+      await run(lock)
+      if (run !== untilAborted) this.#failure = { reason: lock.signal.reason }
+    } catch (error) {
+      this.#failure = { reason: error }
+      throw error
+    }
+  }
+
+  #reportFailure(): void {
+    const failure = this.#failure
+    this.#failure = undefined
+    if (failure === undefined || ++this.#failures <= SILENT_FAILURES) return
+    const { clock, warn } = this.#client.context
+    if (clock.monotonic() < this.#warnedAt + WARNING_INTERVAL_MS) return
+    this.#warnedAt = clock.monotonic()
+    const name = JSON.stringify(losslessText(this.#candidacy.spec.key))
+    const message =
+      `the callback of hold() for the lock ${name} has failed ${this.#failures} times, and will ` +
+      `run again; the last cause: ${errorMessage(failure.reason)}`
+    warn?.(message, 'KEYMESH_HOLD')
   }
 
   async #acquire(): Promise<Grant> {

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { hold, type KeyMesh, type Lock } from '../../../src/client/index.ts'
 import { type Simulation, simulate } from '../../../src/testing/index.ts'
 
@@ -189,3 +190,35 @@ test('an error that follows an abort ends hold only if it has another cause', as
     expect(await outcomeOf(cancelled, () => kv.close())).toBe('resolves')
   })
 })
+
+const FAILURES: Readonly<Record<string, (sim: Simulation, lock: Lock) => Promise<unknown>>> = {
+  'did not finish': ({ clients: [kv], sleep }) =>
+    kv.transaction(() => sleep(400), { timeout: 200 }),
+  lock: async (sim, { signal }) => {
+    const reconnect = sim.cluster.cut([sim.clients[0]])
+    await until(sim, () => signal.aborted)
+    reconnect()
+  }
+}
+
+test.each(Object.entries(FAILURES))(
+  'a callback that keeps failing is reported: %s',
+  async (cause, fail) => {
+    await simulate({ ...SMALL, nodes: 1 }, async (sim) => {
+      const [kv] = sim.clients
+      const warnings: string[] = []
+      internalsOf(kv, 'test').context.warn = (message, code) => warnings.push(`${code} ${message}`)
+      const stop = new AbortController()
+      const holding = hold(kv, 'leader', { ttl: 1_000, signal: stop.signal }, (lock) =>
+        fail(sim, lock)
+      )
+      await sim.sleep(90_000)
+      stop.abort()
+      await holding
+      expect(warnings).toHaveLength(2)
+      expect(warnings[0]).toMatch(
+        new RegExp(`^KEYMESH_HOLD .*"leader" has failed 3 times.*: .*${cause}`)
+      )
+    })
+  }
+)
