@@ -272,7 +272,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return { existed: true, revision: result.revision }
   }
 
-  async increment(key: Key, by = 1, options?: IncrementOptions): Promise<Counted> {
+  async increment(
+    key: Key,
+    ...rest: [by?: number, options?: IncrementOptions | undefined]
+  ): Promise<Counted> {
+    const [by, options] = rest.length === 0 ? [1] : rest
     const checked = this.#checkOptions(options, INCREMENT_OPTIONS)
     const increment = checkIncrement(this.#namespace.fullKey(key), by, options ?? {})
     const result = await this.#mutate({ ...increment, ...condition(checked) }, checked)
@@ -310,12 +314,12 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   }
 
   async txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
-    request: { if?: readonly Check<V>[] | undefined; ops: O; else?: E | undefined },
+    request: { if?: readonly Check<V>[]; ops: O; else?: E | undefined },
     options?: TransactionOptions
   ): Promise<TxnResult<O, E, V>> {
     const checked = this.#checkOptions(options, TRANSACTION_OPTIONS)
     checkNames(request, ['if', 'ops', 'else'])
-    const checks = parseChecks(this.#namespace, request.if)
+    const checks = parseChecks(this.#namespace, 'if' in request ? request.if : [])
     const prepared = parseSteps(this.#namespace, request.ops, { allowGets: true })
     const otherwise = parseSteps(this.#namespace, request.else === undefined ? [] : request.else, {
       allowGets: true

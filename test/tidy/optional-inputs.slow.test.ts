@@ -3,12 +3,13 @@ import { optionalInputs } from './optional-inputs.ts'
 
 /** Undefined would silently drop a condition or widen the call, so it is rejected. */
 const CONDITIONS = {
-  'client/api/api.ts': ['fence', 'ifRevision', 'within'],
+  'client/api/api.ts': ['by', 'fence', 'if', 'ifRevision', 'limit', 'max', 'min', 'within'],
   'client/api/changes-api.ts': ['until'],
   'client/api/key-api.ts': ['end', 'prefix', 'start'],
   'client/api/snapshot-api.ts': ['at'],
   'client/api/watch-api.ts': ['from'],
-  'layers/files/api.ts': ['ifMatch']
+  'layers/files/api.ts': ['ifMatch', 'ifNoneMatch'],
+  'layers/queue/api.ts': ['key']
 }
 
 /** No options, but objects that the package or aedes creates, and that programs pass back. */

@@ -97,8 +97,8 @@ export interface Deleted {
 }
 export interface CounterOptions {
   ttl?: number | undefined
-  min?: number | undefined
-  max?: number | undefined
+  min?: number
+  max?: number
 }
 export interface Counted {
   readonly value: number
@@ -110,10 +110,10 @@ export type Op<V> =
   | { delete: Key }
   | {
       increment: Key
-      by?: number | undefined
+      by?: number
       ttl?: number | undefined
-      min?: number | undefined
-      max?: number | undefined
+      min?: number
+      max?: number
     }
 export type Check<V> =
   | { key: Key; revision: number }
@@ -145,7 +145,8 @@ export interface Tx<V = unknown> {
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
   put<T extends V>(key: Key, value: T, options?: ExpiryOptions): void
   delete(key: Key): void
-  increment(key: Key, by?: number, options?: CounterOptions): void
+  increment(key: Key, by: number, options?: CounterOptions): void
+  increment(key: Key): void
   scan<T extends V = V>(
     options?: TxScanOptions & { keysOnly?: false | undefined }
   ): AsyncIterableIterator<Entry<T>>
@@ -176,14 +177,15 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   has(key: Key, options?: GetOptions): Promise<boolean>
   put<T extends V>(key: Key, value: T, options?: PutOptions | LeasedPutOptions): Promise<Written>
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
-  increment(key: Key, by?: number, options?: DeleteOptions & CounterOptions): Promise<Counted>
+  increment(key: Key, by: number, options?: DeleteOptions & CounterOptions): Promise<Counted>
+  increment(key: Key): Promise<Counted>
   touch(key: Key, ttl: number | null, options?: DeleteOptions): Promise<Written>
   batch<const O extends readonly Op<V>[]>(
     ops: O,
     options?: CallOptions
   ): Promise<{ [I in keyof O]: ResultOf<O[I], V> }>
   txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
-    request: { if?: readonly Check<V>[] | undefined; ops: O; else?: E | undefined },
+    request: { if?: readonly Check<V>[]; ops: O; else?: E | undefined },
     options?: CallOptions
   ): Promise<TxnResult<O, E, V>>
   transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R>

@@ -114,9 +114,9 @@ export interface CounterOptions {
   /** Milliseconds until the counter expires, if the increment creates it. */
   ttl?: number | undefined
   /** If the sum is less, the call writes nothing and rejects with `OutOfBoundsError`. */
-  min?: number | undefined
+  min?: number
   /** If the sum is greater, the call writes nothing and rejects with `OutOfBoundsError`. */
-  max?: number | undefined
+  max?: number
 }
 
 /** Options of `increment`. */
@@ -178,10 +178,10 @@ export type Op<V> =
   | { delete: Key }
   | {
       increment: Key
-      by?: number | undefined
+      by?: number
       ttl?: number | undefined
-      min?: number | undefined
-      max?: number | undefined
+      min?: number
+      max?: number
     }
 
 /**
@@ -229,7 +229,7 @@ export interface LockOptions extends CallOptions {
    * Makes the lock a semaphore with at most this many holders, from 1 to 1,000. Rejects with
    * `invalid_argument` while others use the lock with another limit.
    */
-  limit?: number | undefined
+  limit?: number
   /** A label of up to 128 bytes that other clients see as `LockedError.owner`. */
   owner?: string | undefined
   /**
@@ -308,10 +308,12 @@ export interface Tx<V = unknown> {
   /** Deletes a key at the commit. */
   delete(key: Key): void
   /**
-   * Adds `by` (default 1) to a counter at the commit, without reading it first. The bounds are
-   * checked then too.
+   * Adds `by` to a counter at the commit, without reading it first. The bounds are checked then
+   * too.
    */
-  increment(key: Key, by?: number, options?: CounterOptions): void
+  increment(key: Key, by: number, options?: CounterOptions): void
+  /** Adds 1. */
+  increment(key: Key): void
   /**
    * Makes the transaction reject with `ConflictError` unless the condition holds at the commit,
    * before the transaction's own writes. Unlike a read, this needs no request of its own.
@@ -355,12 +357,14 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   /** Deletes a key. Resolves with `existed: false` if the key did not exist. */
   delete(key: Key, options?: DeleteOptions): Promise<Deleted>
   /**
-   * Atomically adds `by` (default 1) to a counter, and keeps its TTL. A missing key counts as 0.
+   * Atomically adds `by` to a counter, and keeps its TTL. A missing key counts as 0.
    * Rejects with `not_a_number` unless the stored text and the sum are safe integers.
    * @example
    * await kv.increment('hits:ada', 1, { ttl: 60_000, max: 100 })
    */
-  increment(key: Key, by?: number, options?: IncrementOptions): Promise<Counted>
+  increment(key: Key, by: number, options?: IncrementOptions): Promise<Counted>
+  /** Adds 1. */
+  increment(key: Key): Promise<Counted>
   /**
    * Sets the TTL of a key in milliseconds, or removes it if `ttl` is null. The key keeps its value
    * and gets a new revision. Rejects with `not_found` if the key does not exist.
@@ -384,7 +388,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * })
    */
   txn<const O extends readonly OneOf<TxnOp<V>>[], const E extends readonly OneOf<TxnOp<V>>[] = []>(
-    request: { if?: readonly OneOf<Check<V>>[] | undefined; ops: O; else?: E | undefined },
+    request: { if?: readonly OneOf<Check<V>>[]; ops: O; else?: E | undefined },
     options?: TransactionOptions
   ): Promise<TxnResult<O, E, V>>
   /**

@@ -97,6 +97,14 @@ export function checkNames(options: unknown, allowed: readonly string[]): void {
   }
 }
 
+/** An unset variable must not drop an amount, a bound or a condition. */
+export function refuseUndefined(options: object, names: readonly string[]): void {
+  for (const name of names) {
+    if (name in options && Reflect.get(options, name) === undefined)
+      throw invalid(`${name} is undefined; give it a value, or omit it`)
+  }
+}
+
 export function checkCodec<V>(codec: Codec<V> | undefined): Codec<V> | undefined {
   if (codec === undefined) return undefined
   const { encode, decode } = (codec ?? {}) as Partial<Codec<V>>
@@ -163,8 +171,10 @@ export const COUNTER_OPTIONS = ['ttl', 'min', 'max'] as const
 export function checkIncrement(
   key: Uint8Array,
   by: unknown,
-  { ttl, min, max }: { readonly ttl?: unknown; readonly min?: unknown; readonly max?: unknown }
+  options: { readonly ttl?: unknown; readonly min?: unknown; readonly max?: unknown }
 ): Increment {
+  refuseUndefined(options, ['min', 'max'])
+  const { ttl, min, max } = options
   const increment = { type: 'increment', key, by: checkDelta(by) } as const
   if (ttl === undefined && min === undefined && max === undefined) return increment
   const bounds = {

@@ -14,7 +14,14 @@ import type { LockView } from '../../base/protocol/lock.ts'
 import { type LockCheck, leaseProblem } from '../../base/protocol/transaction.ts'
 import type { Fence, KeyMesh, Lock, LockOptions, LockStatus } from '../api/api.ts'
 import type { Key } from '../api/key-api.ts'
-import { checkInteger, checkNames, checkSignal, checkTimeout, keyPart } from '../calls/arguments.ts'
+import {
+  checkInteger,
+  checkNames,
+  checkSignal,
+  checkTimeout,
+  keyPart,
+  refuseUndefined
+} from '../calls/arguments.ts'
 import type { HeldLock } from '../operations/locks/lock-manager.ts'
 import { LOCK_LOST, type LockSpec } from '../operations/locks/lock-renewal.ts'
 import { distinct } from '../operations/transactions/transaction-steps.ts'
@@ -113,6 +120,7 @@ shareClasses({ LockHandle })
 
 export function checkLockOptions(options: LockOptions = {}): CheckedLockOptions {
   checkNames(options, [...LOCK_OPTIONS, ...CALL_OPTIONS])
+  refuseUndefined(options, ['limit'])
   const limit = checkInteger(options.limit, 'limit', 1, SEMAPHORE_LIMIT_MAX)
   const { ttl, wait, shared = limit !== undefined, owner = '', within } = options
   if (typeof shared !== 'boolean') throw invalid('shared must be true or false')

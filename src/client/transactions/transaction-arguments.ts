@@ -67,10 +67,11 @@ function parseStep<V>(
     }
     case 'delete':
       return { step: { type: 'delete', key }, decode: decodeWriteResult }
-    case 'increment': {
-      const { by = 1 } = input
-      return { step: checkIncrement(key, by, input), decode: decodeWriteResult }
-    }
+    case 'increment':
+      return {
+        step: checkIncrement(key, 'by' in input ? input.by : 1, input),
+        decode: decodeWriteResult
+      }
     default: {
       const decoder = namespace.decoderFor(userKey)
       return { step: { type: 'get', key }, decode: (result) => decoder.entry(recordOf(result)) }
@@ -80,9 +81,8 @@ function parseStep<V>(
 
 export function parseChecks<V>(
   namespace: Namespace<V>,
-  checks: readonly Check<V>[] | undefined
+  checks: readonly Check<V>[]
 ): readonly Condition[] {
-  if (checks === undefined) return []
   if (!Array.isArray(checks)) throw invalid('"if" must be an array of conditions')
   return checks.map((check: unknown) => parseCheck(namespace, check))
 }

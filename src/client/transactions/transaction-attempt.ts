@@ -350,7 +350,8 @@ export class TxView<V> implements Tx<V> {
     this.#attempt.current.writes.delete(this.#namespace.fullKey(key))
   }
 
-  increment(key: Key, by = 1, options: CounterOptions = {}): void {
+  increment(key: Key, ...rest: [by?: number, options?: CounterOptions | undefined]): void {
+    const [by, options = {}] = rest.length === 0 ? [1] : rest
     checkTxOptions('tx.increment', options, COUNTER_OPTIONS)
     this.#attempt.current.writes.increment(
       checkIncrement(this.#namespace.fullKey(key), by, options)

@@ -42,7 +42,7 @@ export interface DeleteFileOptions extends ChangeOptions {
 /** Options of `write`. */
 export interface WriteFileOptions extends ChangeOptions {
   /** Rejects with `ConflictError` if the file exists. */
-  ifNoneMatch?: '*' | undefined
+  ifNoneMatch?: '*'
   /** The media type. By default it is derived from the extension of the path. */
   type?: string | undefined
   /** Up to 8 KiB of your own fields. Their names must be valid lower-case HTTP header names. */

@@ -93,7 +93,7 @@ export function conditionOf(options: WriteFileOptions): Target['condition'] {
   if ('ifMatch' in options && typeof ifMatch !== 'string') {
     throw invalid(`ifMatch must be the etag of a file, not ${describeValue(ifMatch)}`)
   }
-  if (ifNoneMatch !== undefined) {
+  if ('ifNoneMatch' in options) {
     if (ifNoneMatch === '*' && ifMatch === undefined) return (current) => current === undefined
     throw invalid('ifNoneMatch must be "*", and cannot be combined with ifMatch')
   }

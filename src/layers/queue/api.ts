@@ -49,7 +49,7 @@ export interface KeyedAddOptions extends AddOptions {
 /** Options of `add` without a transaction. */
 export interface OwnAddOptions extends Omit<KeyedAddOptions, 'key'>, CallOptions {
   /** See `KeyedAddOptions`. */
-  key?: string | undefined
+  key?: string
 }
 
 /** Options of `schedule`. */
@@ -72,7 +72,7 @@ export interface ScheduleOptions {
   /** Which of the times that are over a minute late still get a job. Default: `latest`. */
   missed?: 'latest' | 'all' | 'none' | undefined
   /** The key of the jobs. A time then gets no job while an earlier one is pending. */
-  key?: string | undefined
+  key?: string
   /** Ends the call. Other processes continue the schedule. */
   signal?: AbortSignal | undefined
   /** Gets every error that the schedule survives. Without it, they become process warnings. */

@@ -27,7 +27,7 @@ export function prepareJob<T, V>(
 ) {
   checkNames(options, ADD_OPTIONS)
   const delayMs = checkInteger(options.delay, 'delay', 0, TTL_MS_MAX) ?? 0
-  const key = options.key === undefined ? undefined : encodeJobKey(options.key)
+  const key = 'key' in options ? encodeJobKey(options.key) : undefined
   const reruns = checkFlag(options.rerun, 'rerun')
   if (reruns && key === undefined) throw invalid('rerun needs the key of the job')
   const encoded = checkValue(store.codec, value)

@@ -138,9 +138,9 @@ class JobQueue<T, V> implements Queue<T, V> {
     return this.#removeDeadLetter(id, false, options)
   }
 
-  async #addAtOnce(value: T, { delay, key, rerun, ...call }: OwnAddOptions): Promise<string> {
-    const add = this.#prepare(value, { delay, key, rerun })
-    return await this.#store.raw.transaction(async (tx) => await add(tx), call)
+  async #addAtOnce(value: T, { signal, timeout, ...job }: OwnAddOptions): Promise<string> {
+    const add = this.#prepare(value, job)
+    return await this.#store.raw.transaction(async (tx) => await add(tx), { signal, timeout })
   }
 
   #prepare(value: T, options: UncheckedAddOptions = {}) {

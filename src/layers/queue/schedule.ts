@@ -154,7 +154,8 @@ class Scheduler<T, V> {
     if (isDue) {
       const newId = () => newJobId({ ...this.#store.kv.runtime, now: () => time }, 0, 0)
       const value = await outsideTransactions(() => this.#valueAt(time))
-      await prepareJob(this.#store, value, { key: this.#options.key }, { newId })(tx)
+      const { key } = this.#options
+      await prepareJob(this.#store, value, key === undefined ? {} : { key }, { newId })(tx)
     }
     if (isDue || progress.next !== stored.next)
       tx.put(this.#progressKey, utf8(`${progress.last} ${progress.next}`))
@@ -200,7 +201,7 @@ function checkOptions(options: ScheduleOptions): void {
   checkNames(options, ['name', 'cron', 'timeZone', 'missed', 'key', 'signal', 'onError'])
   const { missed = 'latest', key, signal, onError } = options
   checkSignal(signal)
-  if (key !== undefined) encodeJobKey(key)
+  if ('key' in options) encodeJobKey(key)
   if (!['latest', 'all', 'none'].includes(missed))
     throw invalid(`missed must be "latest", "all" or "none", not ${describeArgument(missed)}`)
   if (onError !== undefined && typeof onError !== 'function')

@@ -135,7 +135,7 @@ const WRITES: readonly Op<number>[] = [
 function buffer(tx: Tx, op: Op<number>): void {
   if ('delete' in op) tx.delete(op.delete)
   else if ('put' in op) tx.put(op.put, op.value, { ttl: op.ttl, keepTtl: op.keepTtl })
-  else tx.increment(op.increment, 1, { ttl: op.ttl, max: op.max })
+  else tx.increment(op.increment, 1, { ttl: op.ttl, ...(op.max !== undefined && { max: op.max }) })
 }
 
 /** The value and TTL that a run returns, and those that it leaves. */

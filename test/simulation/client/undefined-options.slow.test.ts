@@ -6,12 +6,13 @@ import {
   liveKey,
   livePrefix,
   lockAll,
-  mirror
+  mirror,
+  type Tx
 } from '../../../src/client/index.ts'
 import { emitter, persistence } from '../../../src/layers/aedes/index.ts'
 import { copy } from '../../../src/layers/copy/index.ts'
 import { openFiles } from '../../../src/layers/files/index.ts'
-import { queue } from '../../../src/layers/queue/index.ts'
+import { queue, schedule } from '../../../src/layers/queue/index.ts'
 import { defineTable, openTables } from '../../../src/layers/tables/index.ts'
 import { checkOptions } from '../../../src/node/options.ts'
 import { simulate } from '../../../src/testing/index.ts'
@@ -25,8 +26,8 @@ const READ = { ...CALL, ...unset('consistency') }
 const WRITE = { ...CALL, ...unset('retryOverloaded') }
 const BOUNDS = unset('prefix', 'start', 'end')
 const SCAN = { ...BOUNDS, ...unset('prefixes', 'limit', 'reverse', 'keysOnly') }
-const COUNTER = unset('ttl', 'min', 'max')
-const LOCK = { ...CALL, ...unset('ttl', 'wait', 'shared', 'limit', 'owner') }
+const COUNTER = unset('ttl')
+const LOCK = { ...CALL, ...unset('ttl', 'wait', 'shared', 'owner') }
 
 function withClient(run: (kv: KeyMesh) => Promise<void>): Promise<unknown> {
   const rest = unset(
@@ -48,16 +49,16 @@ test('reads, writes and transactions treat an undefined option as omitted', () =
   withClient(async (root) => {
     const kv = root.namespace('n/', unset('codec'))
     await kv.put('a', 1, { ...WRITE, ...unset('ttl') })
-    await kv.increment('a', undefined, { ...WRITE, ...COUNTER })
-    await kv.batch([{ increment: 'a', by: undefined, ...COUNTER }], {
+    await kv.increment('a', 1, { ...WRITE, ...COUNTER })
+    await kv.batch([{ increment: 'a', ...COUNTER }], {
       ...CALL,
       allowLowDisk: undefined
     })
-    await kv.txn({ ops: [{ put: 'b', value: 1, ttl: undefined }], ...unset('if', 'else') })
+    await kv.txn({ ops: [{ put: 'b', value: 1, ttl: undefined }], ...unset('else') })
     await kv.transaction(async (tx) => {
       expect((await tx.scan(SCAN).next()).value.key).toBe('a')
       tx.put('c', 1, unset('ttl'))
-      tx.increment('a', undefined, COUNTER)
+      tx.increment('a', 1, COUNTER)
     }, CALL)
     expect(await kv.get('a', { ...READ, ...WRITE })).toBe(4)
     expect(await kv.count({ ...BOUNDS, ...READ })).toBe(3)
@@ -100,13 +101,13 @@ test('the layers treat an undefined option as omitted', () =>
     expect(await db.rows.count(undefined, CALL)).toBe(1)
 
     const jobs = queue(kv, 'jobs', unset('codec', 'telemetry'))
-    await jobs.add('job', { ...CALL, ...unset('delay', 'key', 'rerun') })
+    await jobs.add('job', { ...CALL, ...unset('delay', 'rerun') })
     const stop = new AbortController()
     const retries = unset('concurrency', 'attempts', 'backoff', 'grace', 'onError', 'ttl', 'owner')
     await jobs.work({ ...retries, timeout: undefined, signal: stop.signal }, () => stop.abort())
 
     const files = await openFiles(kv, { ...CALL, ...unset('prefix', 'grace') })
-    await files.write('f', 'text', unset('type', 'metadata', 'ifNoneMatch', 'signal'))
+    await files.write('f', 'text', unset('type', 'metadata', 'signal'))
     const listing = files.list('', unset('recursive', 'after', 'limit', 'signal'))
     expect((await listing.next()).done).toBe(false)
     await files.delete('f', unset('immediate', 'signal'))
@@ -135,10 +136,40 @@ test('a node treats each undefined option as omitted', () => {
   expect(checkOptions({ ...unset(...names), data: 'data' })).toEqual(checkOptions({ data: 'data' }))
 }, 60_000)
 
-test('an undefined condition neither compiles nor runs', () =>
+test('an undefined amount, bound or condition neither compiles nor runs', () =>
   withClient(async (root) => {
     const kv = root.namespace('n/')
+    const [files, jobs] = [await openFiles(kv), queue(kv, 'jobs')]
+    const inTx = (use: (tx: Tx) => unknown) => kv.transaction(async (tx) => await use(tx))
     const calls = [
+      // @ts-expect-error
+      () => kv.increment('a', undefined),
+      // @ts-expect-error
+      () => kv.increment('a', -1, { min: undefined }),
+      // @ts-expect-error
+      () => kv.increment('a', 1, { max: undefined }),
+      // @ts-expect-error
+      () => inTx((tx) => tx.increment('a', undefined)),
+      // @ts-expect-error
+      () => inTx((tx) => tx.increment('a', 1, { max: undefined })),
+      // @ts-expect-error
+      () => kv.batch([{ increment: 'a', by: undefined }]),
+      // @ts-expect-error
+      () => kv.batch([{ increment: 'a', min: undefined }]),
+      // @ts-expect-error
+      () => kv.txn({ if: undefined, ops: [{ delete: 'a' }] }),
+      // @ts-expect-error
+      () => kv.lock('a', { shared: true, limit: undefined }),
+      // @ts-expect-error
+      () => hold(kv, 'a', { limit: undefined }, () => {}),
+      // @ts-expect-error
+      () => files.write('a', '', { ifNoneMatch: undefined }),
+      // @ts-expect-error
+      () => jobs.add(1, { key: undefined }),
+      // @ts-expect-error
+      () => inTx((tx) => jobs.add(tx, 1, { key: undefined })),
+      // @ts-expect-error
+      () => schedule(jobs, { name: 'a', cron: '* * * * *', key: undefined }, () => 1),
       // @ts-expect-error
       () => kv.put('a', 1, { ifRevision: undefined }),
       // @ts-expect-error
@@ -151,5 +182,5 @@ test('an undefined condition neither compiles nor runs', () =>
       () => kv.clear({ prefix: undefined })
     ]
     for (const call of calls)
-      await expect(call()).rejects.toMatchObject({ code: 'invalid_argument' })
+      await expect(call(), String(call)).rejects.toMatchObject({ code: 'invalid_argument' })
   }))

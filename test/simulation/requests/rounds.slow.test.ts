@@ -299,7 +299,7 @@ test('an order that fails repeats no other in its client', async () => {
           tx.increment(TOTAL)
           tx.increment(STOCK, 0)
           tx.increment(stockOf(i), -1)
-          tx.increment(`balance/${i}`, -1, { min })
+          tx.increment(`balance/${i}`, -1, min === undefined ? {} : { min })
         })
       if (i % 10 === 0) expect(await errorOf(buy(0))).toMatchObject({ code: 'out_of_bounds' })
       await buy(undefined)
