@@ -26,3 +26,9 @@ export const enclosingCallback = (): undefined => undefined
 export const leftCallback = enclosingCallback
 export const outsideTransactions = <R>(run: () => R): R => run()
 export const detached = <F>(run: F): F => run
+
+export const enclosingAttempt = enclosingCallback
+export const runNested = (): never => panic('no call joins a transaction in the browser build')
+export const joinRead = runNested
+export const joinScan = runNested
+export const joinTxn = runNested

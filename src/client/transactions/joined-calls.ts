@@ -1,4 +1,5 @@
-// The calls on a client that become part of the transaction whose callback makes them.
+// The calls on a client that become part of the transaction whose callback makes them. The
+// browser build omits this file, because there no call can be traced to a callback.
 
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { CheckedOptions } from '../calls/arguments.ts'

@@ -1,6 +1,12 @@
 import { spawnSync } from 'node:child_process'
 import process from 'node:process'
 import { expect, test } from 'vitest'
+import { realClock, realTimers, systemRandom } from '../../../../src/base/platform/system.ts'
+import { createCallContext } from '../../../../src/client/operations/call-context.ts'
+import {
+  CallbackContext,
+  enclosingCallback
+} from '../../../../src/client/operations/callback-context.ts'
 
 const MODULE = new URL('../../../../src/client/operations/callback-context.ts', import.meta.url)
 const PROGRAM = `
@@ -26,4 +32,25 @@ test('the mode warn-with-error-code still prints the rejection', () => {
   const args = ['--unhandled-rejections=warn-with-error-code', '--input-type=module', '-e', PROGRAM]
   const { stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
   expect(stderr).toContain('UnhandledPromiseRejectionWarning: Error: seen')
+})
+
+test("the client's timers and requests do not inherit the callback that starts them", async () => {
+  const context = createCallContext({
+    call: (_operation, _options, done) => realTimers.after(0, done as () => void),
+    clock: realClock,
+    timers: realTimers,
+    random: systemRandom()
+  })
+  const starts: readonly ((done: () => void) => unknown)[] = [
+    (done) => setTimeout(done),
+    (done) => context.timers.soon(done),
+    (done) => context.timers.after(0, done),
+    (done) => context.call({ kind: 'await-map' }, { timeoutMs: 1 }, done)
+  ]
+  const callback = new CallbackContext({ context, onUnhandled: () => {} })
+  const inherits = (start: (typeof starts)[number]) =>
+    new Promise((resolve) => start(() => resolve(enclosingCallback(context) !== undefined)))
+  const results = await Promise.all(starts.map((start) => callback.run(inherits, start)))
+  callback.stopObserving()
+  expect(results).toEqual([true, false, false, false])
 })
