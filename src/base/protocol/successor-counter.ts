@@ -5,8 +5,9 @@ import { NUMBERS_PER_CLUSTER } from './limits.ts'
 /*
  * A restored, promoted or recovered cluster must exceed the revisions and fencing tokens of all its
  * predecessors, including those that its data knows nothing of. Only the clocks of the nodes order
- * them. So each starts at a number that grows with the date, faster than any partition can count. It must not
- * jump ahead of that number, or a later cluster from an older backup would start below it.
+ * them. So each starts at a number that grows with the date, faster than any partition can count.
+ * It must not jump ahead of that number, or a later cluster from an older backup would start below
+ * it.
  */
 
 /** An upper bound on how much a partition's counter can grow in one millisecond. */

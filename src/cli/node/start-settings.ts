@@ -135,7 +135,8 @@ export const START_SECTIONS: Readonly<Record<string, readonly Setting[]>> = {
     flag('noUi', 'do not serve the console at /ui/'),
     flag(
       'insecure',
-      'admit callers without a cluster key or token beyond loopback, and without a token despite a cluster key'
+      'allow listening beyond loopback without a cluster key or HTTP token, and admit callers ' +
+        'without a token despite a cluster key'
     )
   ],
   'Settings for Redis and S3:': [

@@ -30,7 +30,7 @@ async function start(options?: Partial<NodeOptions>) {
   return { ...node, get }
 }
 
-test('a node with a cluster key and no HTTP token serves only health checks and users', async () => {
+test('a node with only a cluster key serves only health checks and users', async () => {
   const { get, urls, server } = await start()
   const expectRefusals = async (): Promise<void> => {
     for (const path of ['/v1/kv/salary', '/v1/kv', '/v1/cluster', '/v1/live', '/metrics'])
