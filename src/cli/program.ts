@@ -2,7 +2,6 @@ import { Command, type CommanderError, type Help, Option } from 'commander'
 import { InvalidOptions } from '../node/options.ts'
 import { CLIENT_SETTINGS } from './client-settings.ts'
 import { type CliCommand, optionsOf } from './command-spec.ts'
-import { printMessage } from './output.ts'
 import { CONFIG, kebab, type Setting, type Sources } from './settings.ts'
 
 export type Runner = (
@@ -115,26 +114,22 @@ function addCommand(program: Command, command: CliCommand, run: Runner): void {
   addSettings(subcommand, settings, command.settingSections)
   const examples = command.examples.map((line) => `  ${line}\n`).join('')
   subcommand.addHelpText('after', `\nExamples:\n${examples}${SETTINGS_HELP}`)
-  reportRepeatedFlags(subcommand, flags)
+  refuseRepeatedFlags(subcommand, flags)
   subcommand.action(async () => {
     await run(command, subcommand.args, collectFlags(subcommand))
   })
 }
 
-/**
- * Commander keeps only the last value of a repeated flag. Scripts for earlier versions may rely on
- * that, so it is an error only together with --at, which those versions lack.
- */
-function reportRepeatedFlags(command: Command, flags: readonly Setting[]): void {
+/** Commander would keep only the last value of a repeated flag. */
+function refuseRepeatedFlags(command: Command, flags: readonly Setting[]): void {
   for (const { name } of flags.filter(({ kind }) => !isRepeatable(kind))) {
     const values = new Set<unknown>()
     command.on(`option:${kebab(name)}`, (value) => values.add(value))
     command.hook('preAction', () => {
-      if (values.size <= 1) return
-      const problem = `--${kebab(name)} was given more than once`
-      if ('at' in command.opts())
-        throw new InvalidOptions(`${problem}; run the command once for each value`)
-      printMessage(`${problem}; only its last value counts`)
+      if (values.size > 1)
+        throw new InvalidOptions(
+          `--${kebab(name)} was given more than once; run the command once for each value`
+        )
     })
   }
 }

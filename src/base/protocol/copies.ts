@@ -7,8 +7,6 @@ import { RELEASE } from './inspection/release.ts'
 type Class = abstract new (...args: never) => object
 
 const RELEASE_KEY = Symbol.for('keymesh.release')
-/** The classes that exist without RELEASE_KEY in the versions before it was introduced. */
-const OLDER_CLASSES = /^_?(KeyMeshClient|TxView|ClusterEmitter)$/
 
 /**
  * Makes `instanceof` also accept the instances from other copies, of any version. The keys identify
@@ -33,7 +31,6 @@ export function shareClasses(classes: Readonly<Record<string, Class>>): void {
 
 /** Describes the version of the copy that has created `value`, if it differs from this one's. */
 export function otherVersionOf(value: unknown): string | undefined {
-  const { [RELEASE_KEY]: release, constructor: type } = Object(value)
-  if (typeof release === 'string') return release === RELEASE ? undefined : `version ${release}`
-  return OLDER_CLASSES.test(type?.name) ? 'an older version' : undefined
+  const { [RELEASE_KEY]: release } = Object(value)
+  return typeof release === 'string' && release !== RELEASE ? `version ${release}` : undefined
 }

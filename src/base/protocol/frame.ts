@@ -35,7 +35,7 @@ export const FRAME = {
   envelope: 34,
   /**
    * Body: the sender's hello. A node gets it twice a second in an envelope, and other envelopes
-   * count only once it is accepted. From version 6, a client gets it when the role changes.
+   * count only once it is accepted. A client gets it when the role changes.
    */
   hello: 35,
   bootQuery: 36,

@@ -204,7 +204,6 @@ function readOptions(reader: ByteReader, flags: number): Options {
 
 function readBounds(reader: ByteReader, unbounded: Increment): Increment {
   const increment = { ...unbounded, ...BOUNDS.read(reader) }
-  // The version check would take it for a plain increment, and pass it on to older nodes.
   if (isPlainIncrement(increment)) throw new Malformed('a bounded increment has no TTL or bound')
   return increment
 }

@@ -8,7 +8,7 @@ const LISTED_NODES_MAX = 12
 
 export interface LoadSummary {
   readonly twoPhaseShare: number | null
-  /** Null for a node that is unreachable, has just started, or runs an older release. */
+  /** Null for a node that is unreachable, or has just started. */
   readonly nodes: Readonly<Record<NodeId, NodeLoad | null>>
 }
 

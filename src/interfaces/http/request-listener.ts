@@ -1,4 +1,4 @@
-import type { IncomingHttpHeaders, RequestListener } from 'node:http'
+import type { RequestListener } from 'node:http'
 import type { Logger } from '../../base/platform/logger.ts'
 import { failure } from '../../base/protocol/errors.ts'
 import { SOCKET_PATH } from '../../base/protocol/socket-login.ts'
@@ -14,8 +14,7 @@ import type { HttpMetrics } from './metrics.ts'
 import type { RequestPipeline } from './pipeline.ts'
 import { routeRequest } from './request.ts'
 import { checkFraming, type TrustedOrigins } from './request-checks.ts'
-import { clusterOf, internalFailure, sendBadRequest, sendError } from './response.ts'
-import { shortenToken, TOKEN_LENGTH_MAX } from './session-token.ts'
+import { internalFailure, sendBadRequest, sendError } from './response.ts'
 import { NOT_AN_UPGRADE } from './sockets/upgrades.ts'
 import { ensureTrace } from './tracing.ts'
 import { isConsoleRequest } from './ui/console-files.ts'
@@ -57,7 +56,6 @@ export function requestListener(deps: ListenerDeps): RequestListener {
     // Prevents heuristic caching (RFC 9111, 4.2.2).
     reply.header('cache-control', 'no-store')
     const admit = (): void => {
-      shortenSessionToken(raw.headers, deps.backend)
       if (allowOrigin(reply, trusted)) return
       const failed = checkFraming(raw)
       if (failed !== undefined) sendError(reply, failed)
@@ -71,13 +69,6 @@ export function requestListener(deps: ListenerDeps): RequestListener {
 function isAnonymous(name: EndpointName | undefined): boolean {
   const endpoint: Endpoint | undefined = name && API[name]
   return endpoint?.anonymous === true
-}
-
-/** Shortens a long session token on arrival: echoing it could exceed a proxy's header limit. */
-function shortenSessionToken(headers: IncomingHttpHeaders, backend: () => Backend): void {
-  const token = headers['keymesh-session']?.toString() ?? ''
-  if (token.length > TOKEN_LENGTH_MAX)
-    headers['keymesh-session'] = shortenToken(token, clusterOf(backend()))
 }
 
 const sendUnknownRoute: Handler = ({ method, url }, reply) => {

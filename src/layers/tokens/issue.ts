@@ -14,7 +14,7 @@ import {
 } from '../../client/auth/visitor-token.ts'
 import { checkNames } from '../../client/calls/arguments.ts'
 import { issuerKeysOf } from './issuer-keys.ts'
-import { checkReads, compactClaims, listedClaims, type ReadClaims } from './read-claims.ts'
+import { checkReads, compactClaims } from './read-claims.ts'
 
 /** Options of `issueToken`. A prefix counts only as far as the issuer has the same permission. */
 export interface IssueOptions {
@@ -55,16 +55,9 @@ export async function issueToken(issuerToken: string, options: IssueOptions): Pr
     write,
     lock
   }
-  const sign = (readClaims: ReadClaims): Promise<string> =>
-    new SignJWT({ ...claims, ...readClaims } satisfies VisitorClaims)
-      .setProtectedHeader(VISITOR_HEADER)
-      .sign(privateKey)
-  // Nodes of 0.4.0 ignore compact grants, so those are only for tokens that would not fit
-  // otherwise.
-  const mayFit = [...reads.prefixes.keys()].join('').length <= VISITOR_TOKEN_LENGTH_MAX
-  const plain = mayFit ? await sign(listedClaims(reads)) : undefined
-  if (plain !== undefined && plain.length <= VISITOR_TOKEN_LENGTH_MAX) return plain
-  const token = await sign(compactClaims(reads))
+  const token = await new SignJWT({ ...claims, ...compactClaims(reads) } satisfies VisitorClaims)
+    .setProtectedHeader(VISITOR_HEADER)
+    .sign(privateKey)
   if (token.length <= VISITOR_TOKEN_LENGTH_MAX) return token
   throw invalid(
     `the token would have ${token.length} characters; the maximum is ` +

@@ -14,7 +14,7 @@ import { checkNames, keyPart } from '../../client/calls/arguments.ts'
 
 const RULE = "read must be an array of well-formed strings or Uint8Arrays; await a table's grant"
 
-export type ReadClaims = Pick<VisitorClaims, 'read' | 'read64' | 'readKeys64' | 'readRows64'>
+type ReadClaims = Pick<VisitorClaims, 'read' | 'read64' | 'readKeys64' | 'readRows64'>
 
 /** The option `read` without its duplicates. The keys of the maps are from `idOf`. */
 export interface Reads {
@@ -51,11 +51,8 @@ function prefixOf(item: unknown): Uint8Array {
   return bytes
 }
 
-/**
- * Lists each prefix and key, which is all that nodes of 0.4.0 understand. Uses `read64` only for
- * bytes that are not text, because still older nodes ignore that claim.
- */
-export function listedClaims({ prefixes, keys }: Omit<Reads, 'grants'>): ReadClaims {
+/** Lists each prefix and key. Text stays readable; only other bytes go into `read64`. */
+function listedClaims({ prefixes, keys }: Omit<Reads, 'grants'>): ReadClaims {
   const binary = [...prefixes.values()].filter((prefix) => utf8Text(prefix) === undefined)
   return {
     read: [...prefixes.values()].flatMap((prefix) => utf8Text(prefix) ?? []),

@@ -224,7 +224,7 @@ test.each([
   ['restore --at now --database 0 --prefix a', 2, 'cannot be combined'],
   ['restore --at now --prefix a --prefix b', 2, '--prefix was given more than once'],
   ['restore --database 5 --database 6 --at now', 2, '--database was given more than once'],
-  ['backup --at now --table a --table b file', 2, '--table was given more than once'],
+  ['backup --table a --table b file', 2, '--table was given more than once'],
   ['restore --dry-run file', 2, '--dry-run needs --at'],
   ['changes a --from 10m', 2, 'give a time with --since'],
   ['watch a --from m1-0123abcd-1', 2, 'with --since'],

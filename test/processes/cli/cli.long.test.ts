@@ -400,10 +400,9 @@ test('help is printed for --help and when the command is missing', async () => {
   expect(await keymesh(['--version'])).toMatchObject({ code: 0 })
 })
 
-test('a repeated flag keeps its last value, with a warning', async () => {
-  await keymesh(['put', 'twice/b', 'x'])
+test('a flag that takes one value must not be repeated', async () => {
   expect(await keymesh(['scan', '--prefix', 'twice/a', '--prefix', 'twice/b'])).toEqual(
-    output(0, 'twice/b\tx\n', expect.stringContaining('--prefix was given more than once'))
+    output(2, '', expect.stringContaining('--prefix was given more than once'))
   )
 })
 

@@ -1,7 +1,6 @@
 import type { Stream } from '@libp2p/interface'
 import { errorMessage } from '../../platform/errors.ts'
 import type { Channel, PeerId } from '../transport.ts'
-import { dialFailureOf } from './libp2p-errors.ts'
 import type { Host } from './libp2p-host.ts'
 import { type Hello, PeerConnection } from './link-handshake.ts'
 
@@ -54,8 +53,6 @@ const IDLE_MS = 20
  * new connection and sends a greeting. After the reply, both sides send on the new connection and
  * half-close the old streams. Frames on the new connection are buffered until the old stream has
  * ended, so that none is lost or reordered.
- *
- * Older peers reject the renewal protocols. Their link is closed when idle, and dialled again.
  */
 export class Renewals {
   readonly #deps: RenewalDeps
@@ -102,8 +99,6 @@ export class Renewals {
       old.isRenewing = true
       next.main?.send([this.#deps.greeting()])
     } catch (error) {
-      const isUnsupported = dialFailureOf(error) === 'incompatible'
-      if (isUnsupported) this.#closeWhenIdle(old)
       if (next === undefined) this.#retryLater(old)
       else fail(next, errorMessage(error))
     }

@@ -1,5 +1,6 @@
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import type { Random } from '../../../base/platform/random.ts'
+import { Malformed } from '../../../base/protocol/bytes.ts'
 import { encodeFrame, FRAME } from '../../../base/protocol/frame.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Message } from '../../../client/redis/call.ts'
@@ -19,8 +20,7 @@ import type { MessageOrder, Position } from './message-order.ts'
 interface Publication {
   readonly type: 'publish'
   readonly messages: readonly Message[]
-  /** Undefined if a node of the previous release has sent it before an upgrade to version 4. */
-  readonly position: Position | undefined
+  readonly position: Position
 }
 
 /** Where the messages of a committed call belong. */
@@ -63,12 +63,12 @@ interface Postponed {
 /** These values are encoded as their index, so never reorder them. */
 const TYPES = [
   'answer',
-  'publish',
+  'retired',
   'query',
   'cursor',
   'settings-changed',
   'catalog-changed',
-  'publish-in-order'
+  'publish'
 ] as const
 /** Grows on long links. */
 const ANSWER_TIMEOUT_MS = 1_000
@@ -152,7 +152,7 @@ export class Broadcast {
   }
 
   #inOrder(from: NodeId, announcement: Announcement, bytes: number, deliver: () => void): void {
-    if (announcement.type !== 'publish' || announcement.position === undefined) deliver()
+    if (announcement.type !== 'publish') deliver()
     else this.#order.add({ ...announcement.position, from, bytes, deliver })
   }
 
@@ -209,9 +209,8 @@ function* partsOf({ type, messages, position }: Publication): Iterable<Publicati
 }
 
 function writeAnnouncement(encoder: Encoder, announcement: Announcement): Encoder {
-  const position = announcement.type === 'publish' ? announcement.position : undefined
-  encoder.number(TYPES.indexOf(position ? 'publish-in-order' : announcement.type))
-  if (position) writePosition(encoder, position)
+  encoder.number(TYPES.indexOf(announcement.type))
+  if (announcement.type === 'publish') writePosition(encoder, announcement.position)
   if ('messages' in announcement) encoder.list(announcement.messages, writeMessage)
   return 'argv' in announcement ? encoder.strings(announcement.argv) : encoder
 }
@@ -232,10 +231,9 @@ function readAnnouncement(
   decoder: Decoder,
   type: Exclude<(typeof TYPES)[number], 'answer'>
 ): Announcement {
-  if (type === 'publish' || type === 'publish-in-order') {
-    const position = type === 'publish' ? undefined : readPosition(decoder)
-    return { type: 'publish', position, messages: decoder.list(readMessage) }
-  }
+  if (type === 'retired') throw new Malformed('a publication has no position')
+  if (type === 'publish')
+    return { type, position: readPosition(decoder), messages: decoder.list(readMessage) }
   return type === 'query' || type === 'cursor' ? { type, argv: decoder.strings() } : { type }
 }
 

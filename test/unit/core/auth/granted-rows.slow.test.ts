@@ -28,17 +28,13 @@ import { grantedTable } from '../../../../src/layers/tables/grant.ts'
 import { type IndexKeys, Layout } from '../../../../src/layers/tables/layout.ts'
 import { type IssueOptions, issueToken } from '../../../../src/layers/tokens/issue.ts'
 import { issuerKeysOf } from '../../../../src/layers/tokens/issuer-keys.ts'
-import {
-  checkReads,
-  compactClaims,
-  listedClaims
-} from '../../../../src/layers/tokens/read-claims.ts'
+import { checkReads, compactClaims } from '../../../../src/layers/tokens/read-claims.ts'
 import { scaled } from '../../../scale.ts'
 import { roleOf, tokenOf, USERS, userOf } from '../../../support/server/users.ts'
 
 const issue = (read: NonNullable<IssueOptions['read']>) =>
   issueToken(formatToken(tokenOf('shop')), { subject: 'eve'.repeat(12), read })
-const listedOf = (read: unknown) => listedClaims(checkReads(read))
+const listedOf = (read: unknown) => compactClaims({ ...checkReads(read), grants: [] })
 const compactOf = (read: unknown) => compactClaims(checkReads(read))
 const BASE = await issue([''])
 const { publicKey: issuerKey } = await issuerKeysOf(tokenOf('shop').secret)
@@ -148,7 +144,7 @@ test('compact grants allow exactly what their prefixes allow, within their issue
         const needs = [...near, ...all.flatMap(({ prefixes }) => prefixes)]
           .flatMap((key) => [key, longer(key), key.slice(0, -1), key.with(below(key.length), 49)])
           .flatMap((key): Need[] => [
-            ...(['read', 'write', 'lock', 'read or write'] as const).map((permission) => ({
+            ...(['read', 'write', 'lock'] as const).map((permission) => ({
               permission,
               key
             })),
@@ -234,12 +230,9 @@ test.each<[string, (n: number) => unknown[], Partial<Table>]>([
   expect(permissions.roles[0]?.read).toHaveLength(20)
 })
 
-test('grants keep the form of 0.4.0 as long as that fits, and may be cloned', async () => {
+test('grants are compact, and may be cloned', async () => {
   const teams = (length: number) =>
     Array.from({ length }, (_, n) => grantOf(TABLE, [uuid(n)]).read).flat()
-  const claims = decodeJwt(await issue(teams(6)))
-  expect(claims).toMatchObject(listedOf(teams(6)))
-  expect(claims).not.toHaveProperty('readRows64')
   expect(decodeJwt(await issue(structuredClone(teams(8))))).toHaveProperty('readRows64')
   await expect(issue(teams(500))).rejects.toMatchObject({ code: 'invalid_argument' })
 })

@@ -32,9 +32,8 @@ export const UNBLOCK_QUERIES: Queries = {
 
 export async function unblock(sender: Client, id: string, reason: string): Promise<Reply> {
   const { server } = sender
-  const answers = await queryCluster(server, ['unblock', id, reason, `${sender.id}`])
-  // A node of an earlier release answers with the id, and keeps no result.
-  if (!answers.includes(null)) return answers.length
+  const [first = 0] = await queryCluster(server, ['unblock', id, reason, `${sender.id}`])
+  if (first !== null) return first
   const deadline = server.clock.monotonic() + WAIT_MS_MAX
   for (let ms = 1; server.clock.monotonic() < deadline; ms = Math.min(POLL_MS_MAX, 2 * ms)) {
     await new Promise<void>((resolve) => server.timers.after(ms, resolve))

@@ -1,17 +1,9 @@
 import { createHook } from 'node:async_hooks'
-import { noise } from '@chainsafe/libp2p-noise'
-import { tcp } from '@libp2p/tcp'
-import { yamux } from '@libp2p/yamux'
-import { createLibp2p } from 'libp2p'
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { prologueOf } from '../../../../../src/base/transport/mesh/libp2p-host.ts'
-import {
-  encodeHello,
-  PeerConnection
-} from '../../../../../src/base/transport/mesh/link-handshake.ts'
-import { type LinkBounds, PROTOCOL } from '../../../../../src/base/transport/mesh/links.ts'
+import { PeerConnection } from '../../../../../src/base/transport/mesh/link-handshake.ts'
+import type { LinkBounds } from '../../../../../src/base/transport/mesh/links.ts'
 import type { Channel } from '../../../../../src/base/transport/transport.ts'
 import {
   type Libp2pFixture,
@@ -186,29 +178,6 @@ test('a listener closes an idle link that the dialler never renews', async () =>
   expect(sent - arrived.length).toBeLessThanOrEqual(1)
   client.transport.dial(listener.address())
   await until(() => client.links.size === 1, 'the next link')
-})
-
-test('a dialler closes the link if the node does not support renewals', async () => {
-  const listener = await createLibp2p({
-    addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
-    transports: [tcp()],
-    connectionEncrypters: [noise({ prologueBytes: await prologueOf(undefined) })],
-    streamMuxers: [yamux()]
-  })
-  await listener.handle(PROTOCOL.client, (stream) => {
-    stream.addEventListener('message', () => undefined)
-    const hello = encodeHello(new Uint8Array(8), 1, utf8('old node'))
-    stream.send(Buffer.concat([Uint8Array.of(0, 0, 0, hello.length), hello]))
-  })
-  const client = new Recorder(await stage.openWith({ role: 'client', bounds }), 'client')
-  client.transport.dial(listener.getMultiaddrs()[0]?.toString() ?? '')
-  await until(() => client.links.size === 1, 'the link')
-  while (client.links.size === 1) {
-    client.transport.send(listener.peerId.toString(), [utf8('frame')])
-    await new Promise((resolve) => setImmediate(resolve))
-  }
-  expect(client.downs[0]?.reason).toBe('the connection is running out of nonces')
-  await listener.stop()
 })
 
 /** Sends consecutive numbers, starting at 0 on each new link. */
