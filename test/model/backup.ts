@@ -1,15 +1,14 @@
-import { commitModel } from './commit.ts'
+import { roundsModel } from './commit-rounds.ts'
 import {
   RULES as COMMIT_RULES,
-  FIRST,
-  type Group,
+  partitionOf,
   type Scenario,
   type State
-} from './commit-state.ts'
+} from './commit-rounds-state.ts'
 import type { Model } from './explore.ts'
 
 /*
- * Models a backup beside the transaction of `commit.ts`. BEGIN makes the cut of one group, and
+ * Models a backup beside the transaction of `commit-rounds.ts`. BEGIN makes the cut of one group, and
  * CONFIRM succeeds if the group has not changed since. Writes are not paused, because safety must
  * not depend on that. A change that will fail a CONFIRM starts the backup again at once.
  */
@@ -32,9 +31,10 @@ export const PARTIAL = 'a backup has part of a transaction'
 
 interface Cut {
   readonly applied: number
-  readonly hasIntent: boolean
-  /** Whether the group has the transaction's committed record. */
-  readonly isCommitted: boolean
+  /** The chain that has an intent here. */
+  readonly intent: number | undefined
+  /** The chains that the group's records list as committed. */
+  readonly committed: readonly number[]
   readonly isConfirmed: boolean
 }
 
@@ -45,12 +45,14 @@ interface BackupState {
 }
 
 export function backupModel(rules: Rules, scenario: Scenario): Model<BackupState> {
-  const inner = commitModel(COMMIT_RULES, scenario)
-  const noCuts = inner.initial.groups.map(() => undefined)
+  const inner = roundsModel(COMMIT_RULES, scenario)
+  const noCuts = inner.initial.partitions.map(() => undefined)
   const valuesOf = ({ cuts }: BackupState): readonly number[] => {
     if (!cuts.every((cut): cut is Cut => cut?.isConfirmed === true)) return []
-    const isCommitted = cuts[0]?.isCommitted === true && rules.includesCommittedIntents
-    return cuts.map(({ applied, hasIntent }) => applied + (hasIntent && isCommitted ? 1 : 0))
+    const committed = rules.includesCommittedIntents ? cuts.flatMap((cut) => cut.committed) : []
+    return cuts.map(
+      ({ applied, intent }) => applied + Number(committed.some((id) => id === intent))
+    )
   }
   return {
     initial: { commit: inner.initial, cuts: noCuts },
@@ -60,7 +62,7 @@ export function backupModel(rules: Rules, scenario: Scenario): Model<BackupState
       if (valuesOf(state).length > 0) return
       inner.steps(commit, (label, next) => {
         if (next === commit) return
-        const isAnchorOnly = label.startsWith('transact') && !rules.oneEntryChangesAll
+        const isAnchorOnly = label.includes('one entry') && !rules.oneEntryChangesAll
         const fails = (cut: Cut | undefined, at: number): boolean =>
           cut?.isConfirmed === false &&
           (at === 0 || !isAnchorOnly) &&
@@ -82,22 +84,23 @@ export function backupModel(rules: Rules, scenario: Scenario): Model<BackupState
       const [value] = valuesOf(state)
       if (value === undefined) return []
       if (value === 0) return ['without the transaction']
-      return [state.cuts.some((cut) => cut?.hasIntent) ? 'with an intent' : 'with the transaction']
+      return [
+        state.cuts.some((cut) => cut?.intent !== undefined)
+          ? 'with an intent'
+          : 'with the transaction'
+      ]
     }
   }
 }
 
-function cutOf({ groups, records }: State, at: number): Cut {
-  const { applied, part } = groups[at] as Group
-  const isCommitted = at === 0 && records[FIRST]?.state === 'C'
-  return {
-    applied: applied[FIRST] ?? 0,
-    hasIntent: part === FIRST,
-    isCommitted,
-    isConfirmed: false
-  }
+/** Partition 0 is the anchor of all rounds. */
+function cutOf(state: State, at: number): Cut {
+  const { value, intent } = partitionOf(state, at)
+  const recorded = state.chains.flatMap(({ stored }, id) => (stored === 'record' ? id : []))
+  const committed = at === 0 ? recorded : []
+  return { applied: value.length, intent: intent?.owner, committed, isConfirmed: false }
 }
 
 function keyOf(cut: Cut | undefined): string {
-  return cut ? `${cut.applied}${+cut.hasIntent}${+cut.isCommitted}${+cut.isConfirmed}` : ''
+  return cut ? `${cut.applied}|${cut.intent}|${cut.committed}|${+cut.isConfirmed}` : ''
 }

@@ -29,7 +29,7 @@ const sendResolve = (state: State, outcome: Outcome): State =>
 
 /**
  * The commands that run under a transaction's own id: DECLINE, the commit in one entry, and the two
- * phases of version 6. Only transaction 0 uses the latter, whose own rules `commit.ts` checks.
+ * phases of version 6. Only transaction 0 uses the latter, as a leftover of an old log.
  */
 export class OwnIdCommands {
   readonly #rules: Rules

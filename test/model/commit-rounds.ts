@@ -28,14 +28,14 @@ import {
 import type { Model } from './explore.ts'
 
 /*
- * Models the commit protocol of version 7, in which every transaction across logs is a member of a
+ * Models the commit protocol, in which every transaction across logs is a member of a
  * chain in a round. Each log takes atomic steps: Raft is assumed to be correct.
  *
  * The rounds of a scenario run in any order and at once, as those of different leaders can. A
  * command may arrive at any time, any number of times, or never; only DECIDE-ROUND is proposed
  * once. So a crash needs no step: it is a coordinator that does nothing more, while participants
  * send ABORT and the next leader resolves the record. A session may lose a result at any time, and
- * then refuses the command; `commit.ts` checks how it does that.
+ * then refuses the command.
  */
 
 export const TWICE = 'a transaction is applied twice'

@@ -24,7 +24,7 @@ import {
 /*
  * Models concurrent transactions and plain reads and writes on keys in one or several groups.
  * Groups and records take atomic steps, and an undecided transaction can be aborted at any time.
- * `commit.ts` checks that each decision reaches every group exactly once.
+ * `commit-rounds.ts` checks that each decision reaches every group exactly once.
  */
 
 export class IsolationModel implements Model<State> {

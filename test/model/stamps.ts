@@ -4,7 +4,7 @@ import type { Model } from './explore.ts'
  * Models the stamps of two partitions, which begin in one log, split and merge again. Each has one
  * key. A transaction uses both, a client writes one and then the other, and a Redis write changes
  * pages of the participant in two chunks. That a transaction is decided once is left to
- * `commit.ts`, and that one log at a time writes a partition to `shared-logs.ts`.
+ * `commit-rounds.ts`, and that one log at a time writes a partition to `shared-logs.ts`.
  *
  * Leaders know as little as the rules allow: each entry has a new one, which has heard only the
  * message that causes the entry. Their clocks stand at 0, except that any one of them is far ahead.

@@ -5,7 +5,7 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M15',
     description: 'a participant does not store the decision in the session',
-    detectedBy: 'test/unit/core/state/two-phase-commit/transactions.test.ts',
+    detectedBy: 'test/unit/core/state/retired/commit-steps.test.ts',
     edits: [
       {
         file: 'src/core/state/two-phase-commit/transactions.ts',
@@ -17,7 +17,7 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M15b',
     description: 'the anchor does not store the result of a committed transaction',
-    detectedBy: 'test/unit/core/state/two-phase-commit/transactions.test.ts',
+    detectedBy: 'test/unit/core/state/retired/commit-steps.test.ts',
     edits: [
       {
         file: 'src/core/state/two-phase-commit/transactions.ts',
@@ -316,7 +316,7 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M165',
     description: 'a session is evicted while it has an unfinished transaction',
-    detectedBy: 'test/unit/core/state/two-phase-commit/transactions.test.ts',
+    detectedBy: 'test/unit/core/state/retired/commit-steps.test.ts',
     edits: [
       {
         file: 'src/core/state/sessions/sessions.ts',

@@ -49,7 +49,7 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['keys'],
     ['history', 'locks', 'sessions'],
     ['two-phase-commit'],
-    ['backup'],
+    ['backup', 'retired'],
     ['commands'],
     ['saved-state']
   ],

@@ -36,7 +36,6 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['pause', access, 'src/core/x.ts', '({ expiryPause }) => 1', '({ clockTime }) => 1'],
   ['gate', gates, 'src/core/x.ts', 'let A_SINCE = 2; a < A_SINCE', 'let A_SINCE = 9; a < A_SINCE'],
   ['literal gate', gates, 'src/core/x.ts', 'a?.clusterVersion > 2', 'a.clusterVersion > 9'],
-  ['gate of a request', gates, 'src/core/x.ts', 'a >= REQUESTS.steps.since', 'a >= b.since'],
   [
     'shared duration',
     (source) =>

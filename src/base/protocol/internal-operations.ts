@@ -12,6 +12,7 @@ import { EVICTION_BATCH_MAX, SWEEP_BATCH_MAX } from './limits.ts'
 import { LOG_CODECS } from './log-change.ts'
 import { SECTION_CODECS } from './redis/databases.ts'
 import { EVALUATION_CODECS } from './redis/operations.ts'
+import { RETIRED_STEP_CODECS } from './retired-steps.ts'
 import { ROUND_STEP_CODECS } from './round-steps.ts'
 import { SEAL_CODECS } from './seal.ts'
 import { COMMIT_STEP_CODECS } from './transaction.ts'
@@ -20,6 +21,7 @@ import { COMMIT_STEP_CODECS } from './transaction.ts'
 export type InternalOperation = UnionOf<typeof INTERNAL_CODECS>
 export const INTERNAL_CODECS = {
   ...COMMIT_STEP_CODECS,
+  ...RETIRED_STEP_CODECS,
   ...ROUND_STEP_CODECS,
   ...EVALUATION_CODECS,
   ...SECTION_CODECS,

@@ -41,7 +41,7 @@ export const SEMAPHORE_LIMIT_MAX = 1_000
 export const LEASED_KEYS_MAX = 128
 /** Lock entries per `renew` or `expire` command. */
 export const LOCK_BATCH_MAX = 256
-/** The pessimistic locks that a transaction of an older client may take through the log. */
+/** The logged locks that a transaction in an old log entry may have. */
 export const LOGGED_LOCKS_MAX = 64
 /** Fits the largest transaction, its pessimistic locks and the encoding overhead. */
 export const COMMAND_BYTES_MAX =

@@ -1,3 +1,4 @@
+import { assert } from '../platform/assert.ts'
 import type { ByteReader, ByteWriter } from './bytes.ts'
 import { IDEMPOTENT_TRANSACTION, type IdempotentTransaction } from './idempotency.ts'
 import { type GroupId, readSession, writeSession } from './ids.ts'
@@ -130,8 +131,12 @@ export const ROUND_STEP_CODECS = {
 }
 
 /** The result of a member that has committed. */
-export const resultOf = (votes: readonly Vote[], isSingleWrite: boolean): Result =>
-  isSingleWrite ? (votes[0]?.results[0] as Result) : { type: 'transacted', votes }
+export function resultOf(votes: readonly Vote[], isSingleWrite: boolean): Result {
+  if (!isSingleWrite) return { type: 'transacted', votes }
+  const result = votes[0]?.results[0]
+  assert(result !== undefined, 'a single write has committed without a result')
+  return result
+}
 
 export type RoundStepOf<Type extends RoundStep['type']> = Extract<RoundStep, { type: Type }>
 

@@ -10,7 +10,7 @@ import { describeRows } from './table-keys.ts'
  * A permission that a call requires. Only nodes have the permission `node`; even an admin lacks it.
  */
 export type Need =
-  | { readonly permission: KeyPermission | 'read or write'; readonly key: Uint8Array }
+  | { readonly permission: KeyPermission; readonly key: Uint8Array }
   | { readonly permission: KeyPermission; readonly span: KeySpan }
   | { readonly permission: 'monitor' | 'admin' | 'node' }
 
@@ -84,7 +84,7 @@ export class Permissions {
 
   #allowsByRows(need: Need): boolean {
     if (this.#further?.rows === undefined) return false
-    if (need.permission !== 'read' && need.permission !== 'read or write') return false
+    if (need.permission !== 'read') return false
     const { rows, issuer } = this.#further
     const span = spanOf(need)
     // A range may continue in the next prefix, as those of consecutive integers are adjacent.
@@ -98,11 +98,7 @@ export class Permissions {
 
   #allowsByRole(need: Need): boolean {
     if (this.#isAdmin) return need.permission !== 'node'
-    if ('key' in need) {
-      const { permission, key } = need
-      if (permission !== 'read or write') return spanAt(this.#spans[permission], key) !== undefined
-      return (spanAt(this.#spans.read, key) ?? spanAt(this.#spans.write, key)) !== undefined
-    }
+    if ('key' in need) return spanAt(this.#spans[need.permission], need.key) !== undefined
     if ('span' in need) return covers(this.#spans[need.permission], need.span)
     return need.permission === 'monitor' && this.#isMonitor
   }

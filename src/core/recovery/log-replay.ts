@@ -72,7 +72,7 @@ export class LogReplay {
         this.clusterVersion = Math.max(this.clusterVersion, clusterVersionIn(data))
       }
       for (const { group, chunks } of states.partitions)
-        if (chunks.pending) this.decisions.onChunksPending(group)
+        if (chunks.pending) this.decisions.oldCommits.onChunksPending(group)
       this.#logs.set(log.group, states)
       // A log whose term does not match the state is left over from before a snapshot.
       if (termAt(start, committed) !== term) continue

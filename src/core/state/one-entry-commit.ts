@@ -14,7 +14,7 @@ type Transact = Extract<Operation, { readonly type: 'transact' }>
 /**
  * Runs a transaction whose partitions share a log: all parts take effect, or none. `states` has the
  * partition of each part, within an entry. Another attempt of the same command may be using
- * two-phase commit (test/model/commit.ts), which has to finish what it has begun.
+ * two-phase commit (test/model/commit-rounds.ts), which has to finish what it has begun.
  */
 export function commitInOneEntry(
   command: Command,

@@ -1,3 +1,4 @@
+import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Command } from '../../base/protocol/command.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
@@ -87,7 +88,8 @@ function evaluate(member: Member, command: Command, enter: Enter, earlier?: Writ
     const { transactions, barriers } = state
     transactions.hasRounds = true
     const barred = barriers.admit(command, transactions, part)
-    if (barred !== undefined) return barred as Result
+    assert(barred !== 'waits', 'a member of a round waits at a barrier')
+    if (barred !== undefined) return barred
     const context = state.nextContext()
     const evaluation = transactions.evaluate(part, context, earlier)
     if (evaluation === UNDECIDABLE) continue
@@ -110,8 +112,10 @@ function dependsOn({ checks, writes }: Part, why: AbortReason, earlier: Writes):
 }
 
 /** Joins the parts of a chain in one partition. A key has the hold of its last writer, if any. */
-export function joinParts(parts: readonly PassedPart[]): Evaluation {
-  const [{ member, evaluation: first }] = parts as [PassedPart]
+export function joinParts(
+  { member, evaluation: first }: PassedPart,
+  parts: readonly PassedPart[]
+): Evaluation {
   const { expiryTime } = first
   if (parts.length === 1) {
     const members = [{ session: member.session, seq: member.seq, revision: 0, writes: [] }]

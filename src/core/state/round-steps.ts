@@ -1,3 +1,4 @@
+import { assert } from '../../base/platform/assert.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { Command } from '../../base/protocol/command.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
@@ -28,6 +29,13 @@ import { COMMITTED } from './two-phase-commit/transactions.ts'
 
 // Applies the commands of a round to the partitions of one log (docs/contributing/internals.md).
 // test/model/commit-rounds.ts checks the rules. Change the model first.
+
+/** A member that has no outcome yet, with the partition that will store it. */
+interface Admitted {
+  readonly member: DecidedMember
+  readonly anchor: StateMachine
+  readonly admission: Admission
+}
 
 const DONE: Result = { type: 'done' }
 const DECIDED: Result = { type: 'voted', ballots: [] }
@@ -71,8 +79,9 @@ function prepare(
     }
     const ref = { session: command.session, seq, anchor, knownApplied }
     for (const parts of byPartition(verdicts)) {
-      const [{ state, part, context }] = parts as [PassedPart]
-      state.transactions.hold(ref, part, joinParts(parts), context)
+      const [first] = parts
+      assert(first !== undefined, 'a chain has no part in one of its partitions')
+      first.state.transactions.hold(ref, first.part, joinParts(first, parts), first.context)
     }
     for (const parts of verdicts) ballots.push(parts.map(voteOf))
   }
@@ -81,7 +90,7 @@ function prepare(
 
 function byPartition(members: readonly (readonly PassedPart[])[]): Iterable<readonly PassedPart[]> {
   if (members.length > 1) return Map.groupBy(members.flat(), ({ state }) => state).values()
-  return (members[0] as readonly PassedPart[]).map((part) => [part])
+  return members[0]?.map((part) => [part]) ?? []
 }
 
 const voteOf = ({ state, context, evaluation }: PassedPart): Vote => ({
@@ -124,26 +133,27 @@ function decideChain(
   enter: Enter,
   refusal: Result | undefined
 ): readonly Ballot[] {
-  const admissions: (Admission | undefined)[] = []
+  const admitted: Admitted[] = []
   const verdicts = evaluateChain(members, command, enter, (member) => {
     const anchor = enter(member.anchor)
     if (anchor === undefined || refusal !== undefined) return refusal ?? BLOCKED
     const admission = admit(member, anchor, members)
     if ('type' in admission) return admission
-    admissions.push(admission)
+    admitted.push({ member, anchor, admission })
     return undefined
   })
   if (verdicts.every(hasPassed))
-    return members.map((member, i) =>
-      commit(member, verdicts[i] as PassedPart[], enter, admissions[i] as Admission)
-    )
+    return verdicts.map((parts, i) => {
+      const own = admitted[i]
+      assert(own !== undefined, 'a member has passed without being admitted')
+      return commit(own, parts)
+    })
   // The coordinator would decline a single member with another entry, so store its failure now.
-  const [{ anchor, seq, isSingleWrite }] = members as [DecidedMember]
-  const [verdict] = verdicts as [Result]
-  const [admission] = admissions
-  const isFinal = verdict !== NOT_ADMITTED && verdict !== BLOCKED && !isSingleWrite
-  if (members.length === 1 && admission && isFinal)
-    enter(anchor)?.storeResult(admission, seq, verdict)
+  const [only] = members.length === 1 ? admitted : []
+  const [verdict = BLOCKED] = verdicts
+  const isFinal = !hasPassed(verdict) && verdict !== NOT_ADMITTED && verdict !== BLOCKED
+  if (only && isFinal && !only.member.isSingleWrite)
+    only.anchor.storeResult(only.admission, only.member.seq, verdict)
   return verdicts.map(failureIn)
 }
 
@@ -170,10 +180,8 @@ function admit(
 }
 
 function commit(
-  member: DecidedMember,
-  parts: readonly PassedPart[],
-  enter: Enter,
-  admission: Admission
+  { member, anchor, admission }: Admitted,
+  parts: readonly PassedPart[]
 ): readonly Vote[] {
   const votes = parts.map(({ state, evaluation, context }) => {
     state.history.beginMember(member.isSingleWrite ? undefined : member)
@@ -183,7 +191,6 @@ function commit(
   const rankOf = ({ group }: Vote): number => (group === member.anchor ? 0 : group)
   if (votes.length > 2 || votes[0]?.group !== member.anchor)
     votes.sort((a, b) => rankOf(a) - rankOf(b))
-  const anchor = enter(member.anchor) as StateMachine
   if (member.idempotent) anchor.transactions.storeVotes(member, member.idempotent, votes)
   anchor.storeResult(admission, member.seq, resultOf(votes, member.isSingleWrite))
   return votes

@@ -28,14 +28,12 @@ export function rowsUsedBy(command: Command, state: StateMachine): UsedRow[] {
       rows.add(idempotencyRowKey(operation.idempotency.key))
       break
     case 'transact':
-    case 'create':
       if (operation.idempotent) rows.add(idempotencyRowKey(operation.idempotent.idempotency.key))
       break
     case 'decide-round':
       for (const { idempotent, anchor } of operation.chains.flatMap(({ members }) => members))
         if (idempotent) rows.add(idempotencyRowKey(idempotent.idempotency.key), anchor)
       break
-    case 'commit':
     case 'resolve':
       for (const { type, key } of state.transactions.part(command)?.holds ?? NONE)
         if (type === 'write') rows.addKey(key, 'head')

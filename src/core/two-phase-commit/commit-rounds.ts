@@ -351,13 +351,9 @@ export class CommitRounds {
   #onOutcome(queue: RoundQueue, { attempts, outcome }: RunningChain): void {
     if (outcome === 'aborted') return this.#repeat(queue, attempts)
     for (const { queued, votes } of attempts) {
-      const result = resultOf(votes, queued.singleWrite !== undefined)
+      const result = outcome === 'committed' && resultOf(votes, queued.singleWrite !== undefined)
       const { index: applied } = queued.anchor.state.applied
-      this.#end(
-        queue,
-        queued,
-        outcome === 'committed' ? { type: 'result', result, applied } : UNKNOWN
-      )
+      this.#end(queue, queued, result ? { type: 'result', result, applied } : UNKNOWN)
     }
   }
 
@@ -381,10 +377,11 @@ export class CommitRounds {
       }
       this.predecessorWaits.expect(queued.command)
       if (why === 'blocked') queued.blockedSince ??= now
+      const blockedMs = why === 'blocked' ? now - (queued.blockedSince ?? now) : 0
       if (why === undefined && follows.length === 0) {
         queue.setState(queued, 'preparing')
         others.push(queued)
-      } else if (why === 'blocked' && now - (queued.blockedSince as number) > eagerMs) {
+      } else if (blockedMs > eagerMs) {
         queue.setState(queued, 'pausing')
         timers.after(LOCAL_COMMIT_MS, () => {
           if (queued.state === 'pausing') queue.setState(queued, 'waiting')

@@ -1,3 +1,4 @@
+import { assert } from '../../base/platform/assert.ts'
 import type { Clock } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
@@ -137,10 +138,9 @@ export class RecordFinisher {
       records.push(record)
       transactions.push(...ids)
     }
-    const command = decisionCommand(transactions[0] as TransactionId, {
-      type: 'forget',
-      transactions
-    })
+    const [first] = transactions
+    assert(first !== undefined, 'a record has more chains than one FORGET can name')
+    const command = decisionCommand(first, { type: 'forget', transactions })
     this.#forgetting.add(anchor.group)
     // If FORGET is lost, a later tick finds the records and resolves them again.
     submitAt(anchor, command, () => {

@@ -11,6 +11,7 @@ import type { Vote } from '../../base/protocol/result.ts'
 import { roundOf } from '../../base/protocol/round.ts'
 import type { AnchoredTransaction, TransactionId } from '../../base/protocol/transaction.ts'
 import { commandsByGroup, decodeBody, encodeBody } from '../state/log/log-entry.ts'
+import { CommitEvidence, commitOf, recordsEndedBy } from '../state/retired/commit-evidence.ts'
 import { transactionName } from '../state/rows/row-keys.ts'
 import type { StateMachine } from '../state/state-machine.ts'
 import type { PreparedPart } from '../state/two-phase-commit/intents.ts'
@@ -31,13 +32,18 @@ export interface ResolutionCounts {
   readonly incomplete: number
 }
 
-type CommandOf<Type> = Omit<Command, 'operation'> & {
-  readonly operation: Extract<Operation, { readonly type: Type }>
-}
-
 type Commands = readonly Uint8Array[]
 
-const DECISIONS = ['resolve', 'commit', 'abort'] as const
+type Participation = Pick<TransactionRecord, 'id' | 'others'>
+
+const TELLING_TYPES = new Set<Operation['type'] | undefined>([
+  'decide-round',
+  'resolve-round',
+  'resolve',
+  'forget',
+  'create',
+  'decide'
+])
 
 interface UnresolvedTransaction {
   readonly id: TransactionId
@@ -55,66 +61,31 @@ export class Decisions {
   readonly #known = new Map<string, boolean>()
   /** For each transaction, whether CREATE or DECIDE came first. Either can create its record. */
   readonly #createdBy = new Map<string, 'create' | 'decide'>()
-  /** For each group, the transactions of its COMMITs since its last command of a chunked write. */
-  readonly #lastCommits = new Map<GroupId, Set<string>>()
-  /** The transactions with a committed ABORT. A COMMIT that follows one proves nothing. */
-  readonly #aborted = new Set<string>()
+  readonly oldCommits = new CommitEvidence()
 
   /**
    * Call for each command entry in log order. Set `isCommitted` if Raft is known to have committed
    * the entry. `log` is the id of its log.
    */
   add(log: LogId, body: Uint8Array, isCommitted: boolean): void {
-    const { commands } = decodeBody(body)
-    this.#addForgotten(commands)
-    // A RESOLVE counts even if its entry is uncommitted, because RESOLVE is sent only after the
-    // anchor has committed the decision.
-    for (const command of commandsIn(commands, ['resolve']))
-      this.#record(transactionName(command), command.operation.committed)
-    if (isCommitted)
-      for (const [group, own] of commandsByGroup(log, body)) this.#addCommits(group, own)
-  }
-
-  /** Call where the group has pending chunks, which means that it has skipped its last COMMITs. */
-  onChunksPending(group: GroupId): void {
-    this.#lastCommits.delete(group)
-  }
-
-  #addCommits(group: GroupId, commands: Commands): void {
-    for (const command of commandsIn(commands, [
-      'commit',
-      'abort',
-      'store-chunks',
-      'apply-chunk'
-    ])) {
-      const { type } = command.operation
-      const name = transactionName(command)
-      const last = this.#lastCommits.get(group) ?? new Set<string>()
-      if (type === 'abort') this.#aborted.add(name)
-      else if (type === 'apply-chunk') this.onChunksPending(group)
-      else if (type === 'store-chunks') {
-        for (const earlier of last) this.#record(earlier, true)
-        last.clear()
-      } else if (!this.#aborted.has(name)) this.#lastCommits.set(group, last.add(name))
-    }
-  }
-
-  /**
-   * Infers commits from FORGET commands. DECIDE creates a record only if the transaction commits,
-   * so a FORGET of that record proves the commit. DECIDE alone proves nothing, as its checks may
-   * fail.
-   */
-  #addForgotten(commands: Commands): void {
-    for (const command of commandsIn(commands, ['create', 'decide', 'forget'])) {
+    for (const command of stepsIn(decodeBody(body).commands)) {
       const { operation } = command
-      if (operation.type === 'forget') {
-        const names = operation.transactions.map(transactionName)
-        const decided = names.filter((name) => this.#createdBy.get(name) === 'decide')
-        for (const name of decided) this.#record(name, true)
-      } else if (!this.#createdBy.has(transactionName(command))) {
-        this.#createdBy.set(transactionName(command), operation.type)
-      }
+      if (operation.type === 'create')
+        this.#createdBy.getOrInsert(transactionName(command), 'create')
+      for (const { id } of decidedBy(command))
+        this.#createdBy.getOrInsert(transactionName(id), 'decide')
+      // A RESOLVE counts even if its entry is uncommitted, because RESOLVE is sent only after the
+      // anchor has committed the decision.
+      if (operation.type === 'resolve') this.#record(command, operation.committed)
+      for (const { seq, committed } of operation.type === 'resolve-round' ? operation.parts : [])
+        this.#record({ session: command.session, seq }, committed)
+      // DECIDE alone proves nothing, as its checks may fail. But it creates a record only if the
+      // transaction commits, so a FORGET of that record proves the commit.
+      for (const id of operation.type === 'forget' ? operation.transactions : [])
+        if (this.#createdBy.get(transactionName(id)) === 'decide') this.#record(id, true)
     }
+    if (isCommitted)
+      for (const [group, own] of commandsByGroup(log, body)) this.oldCommits.add(group, own)
   }
 
   /**
@@ -123,18 +94,17 @@ export class Decisions {
    * checks.
    */
   abortBeforeDecide(commands: Commands, state: StateMachine, groups: SurvivingGroups): void {
-    for (const id of commandsIn(commands, ['decide'])) {
-      const { operation, knownApplied } = id
-      const others = operation.votes.map(({ group }) => group)
-      if ((this.isCommitted(id) ?? participantDecision({ id, others }, groups)) !== false) continue
+    for (const command of stepsIn(commands)) {
+      const abort = { why: 'ended', knownApplied: command.knownApplied } as const
       const position = { index: state.applied.index, time: state.time, number: state.counter }
-      state.transactions.abort(id, { why: 'ended', knownApplied }, position)
+      for (const decided of decidedBy(command))
+        if (this.#decisionOn(decided, groups) === false)
+          state.transactions.abort(decided.id, abort, position)
     }
   }
 
   isCommitted(id: TransactionId): boolean | undefined {
-    const name = transactionName(id)
-    return [...this.#lastCommits.values()].some((last) => last.has(name)) || this.#known.get(name)
+    return this.oldCommits.proves(id) || this.#known.get(transactionName(id))
   }
 
   /**
@@ -142,64 +112,34 @@ export class Decisions {
    * never committed. `commands` are those of `state`, which is just before the entry.
    */
   contradicts(commands: Commands, state: StateMachine, groups: SurvivingGroups): boolean {
-    const seen = new Set<string>()
-    for (const command of commandsIn(withoutSkipped(commands, state), DECISIONS)) {
-      const { type } = command.operation
-      const name = transactionName(command)
-      const record = state.transactions.record(command)
-      if (type === 'resolve' || seen.has(name) || record?.state !== 'pending') continue
-      seen.add(name)
-      const decided = this.isCommitted(command) ?? participantDecision(record, groups)
-      if (decided !== undefined && decided !== (type === 'commit')) return true
-    }
-    return false
+    return recordsEndedBy(commands, state)
+      .entries()
+      .some(([record, commits]) => this.#decisionOn(record, groups) === !commits)
   }
 
-  #record(name: string, committed: boolean): void {
+  #decisionOn(transaction: Participation, groups: SurvivingGroups): boolean | undefined {
+    return this.isCommitted(transaction.id) ?? participantDecision(transaction, groups)
+  }
+
+  #record(id: TransactionId, committed: boolean): void {
+    const name = transactionName(id)
     this.#known.set(name, committed || this.#known.get(name) === true)
   }
 }
 
-/** The commands of an entry that do not meet pending chunks. `state` is just before the entry. */
-function withoutSkipped(commands: Commands, { chunks, applied, counter }: StateMachine): Commands {
-  const [first] = commandsIn(commands.slice(0, 1), ['store-chunks'])
-  const isStored = first?.operation.index === applied.index && first.operation.counter === counter
-  let chunksLeft = chunks.pending?.count ?? (isStored ? first.operation.chunks.length : 0)
-  return commands.filter((bytes) => {
-    if (operationTypeOf(bytes) === 'apply-chunk') chunksLeft--
-    return chunksLeft <= 0
-  })
-}
+const stepsIn = (commands: Commands): readonly Command[] =>
+  commands.filter((bytes) => TELLING_TYPES.has(operationTypeOf(bytes))).map(decodeCommand)
 
-function* commandsIn<Type extends Operation['type']>(
-  commands: Commands,
-  types: readonly Type[]
-): Iterable<CommandOf<Type>> {
-  for (const bytes of commands) {
-    const type = operationTypeOf(bytes)
-    const own = type === 'decide-round' ? 'decide' : type === 'resolve-round' ? 'resolve' : type
-    if (types.includes(own as Type)) yield* forEachChain(decodeCommand(bytes)) as CommandOf<Type>[]
-  }
-}
-
-/** A step of a round counts as a DECIDE or RESOLVE for each of its chains. */
-function forEachChain(command: Command): readonly Command[] {
-  const { operation: step } = command
-  if (step.type === 'resolve-round')
-    return step.parts.map(({ seq, committed }) => ({
-      ...command,
-      seq,
-      operation: { type: 'resolve', committed }
-    }))
-  if (step.type !== 'decide-round') return [command]
-  return step.chains.map(({ seq, members }) => {
-    const votes = members.flatMap((member) => member.votes)
-    return {
-      ...command,
-      seq,
-      operation: { type: 'decide', votes, work: { checks: [], writes: [] } }
-    }
-  })
+/** The transactions for which the command is a DECIDE. In a round, those are its chains. */
+function decidedBy({ session, seq, operation }: Command): readonly Participation[] {
+  const groupsOf = (votes: readonly Vote[]) => votes.map(({ group }) => group)
+  if (operation.type === 'decide')
+    return [{ id: { session, seq }, others: groupsOf(operation.votes) }]
+  if (operation.type !== 'decide-round') return []
+  return operation.chains.map(({ seq, members }) => ({
+    id: { session, seq },
+    others: groupsOf(members.flatMap(({ votes }) => votes))
+  }))
 }
 
 /**
@@ -207,7 +147,7 @@ function forEachChain(command: Command): readonly Command[] {
  * any.
  */
 function participantDecision(
-  { id, others }: Pick<TransactionRecord, 'id' | 'others'>,
+  { id, others }: Participation,
   groups: SurvivingGroups
 ): boolean | undefined {
   for (const group of others) {
@@ -302,18 +242,11 @@ function resolve(
     if (group !== anchor || members)
       applyDecision(groups.get(group), id, { type: 'resolve', committed })
   }
-  if (record?.state === 'pending') {
-    const { term, others } = record
-    // Use an empty vote for a participant that has already applied the decision, because its vote
-    // is no longer stored.
-    const votes = others.map((group): Vote => {
-      return parts.get(group)?.vote ?? { group, applied: 0, results: [] }
-    })
-    const operation = committed
-      ? ({ type: 'commit', term, votes } as const)
-      : ({ type: 'abort', why: 'ended', knownApplied: 0 } as const)
-    applyDecision(groups.get(anchor), id, operation)
-  }
+  if (record?.state !== 'pending') return
+  const operation = committed
+    ? commitOf(record, (group) => parts.get(group)?.vote)
+    : ({ type: 'abort', why: 'ended', knownApplied: 0 } as const)
+  applyDecision(groups.get(anchor), id, operation)
 }
 
 function applyDecision(

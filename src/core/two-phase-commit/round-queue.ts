@@ -189,10 +189,8 @@ export class RoundQueue {
         this.setState(queued, 'preparing')
       }
     }
-    const started = [...chains.keys()]
-    return [
-      ...Map.groupBy(started, (queued) => rootOf(chains.get(queued) as FormingChain)).values()
-    ]
+    const byRoot = Map.groupBy(chains, ([, chain]) => rootOf(chain))
+    return Array.from(byRoot.values(), (members) => members.map(([queued]) => queued))
   }
 }
 
@@ -226,8 +224,9 @@ function joined(
   earlier: readonly Queued[],
   chains: Map<Queued, FormingChain>
 ): FormingChain | undefined {
-  if (!earlier.every((one) => chains.has(one))) return undefined
-  const roots = [...new Set(earlier.map((one) => rootOf(chains.get(one) as FormingChain)))]
+  const joins = earlier.map((one) => chains.get(one))
+  if (!joins.every((chain) => chain !== undefined)) return undefined
+  const roots = [...new Set(joins.map(rootOf))]
   const size = roots.reduce((sum, root) => sum + root.size, 1)
   const weight = roots.reduce((sum, root) => sum + root.weight, queued.weight)
   if (size > 1 && (size > ROUND_MEMBERS_MAX || weight > ROUND_WEIGHT_MAX)) return undefined

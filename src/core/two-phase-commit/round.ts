@@ -1,3 +1,4 @@
+import { assert } from '../../base/platform/assert.ts'
 import type { Clock } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import { type Command, type Operation, operationBytes } from '../../base/protocol/command.ts'
@@ -89,7 +90,8 @@ export class Round {
   readonly knownApplied: number
   readonly startedAt: number
   isDecided = false
-  readonly #first: Queued
+  /** A transaction with ranges or a barrier is alone in its round, and so is this one. */
+  readonly #first: Attempt
   readonly #ackedUpTo: number
   readonly #deps: RoundDeps
   readonly #listener: RoundListener
@@ -113,8 +115,10 @@ export class Round {
       seq: id.seq + 1 + i,
       outcome: undefined
     }))
-    this.#first = chains[0]?.attempts[0]?.queued as Queued
-    this.anchor = this.#first.anchor
+    const first = chains[0]?.attempts[0]
+    assert(first !== undefined, 'a round has no member')
+    this.#first = first
+    this.anchor = first.queued.anchor
     this.knownApplied = this.anchor.state.applied.index
     this.#ackedUpTo = ackedUpTo
     this.#deps = deps
@@ -142,7 +146,8 @@ export class Round {
     const timeoutMs = this.#deps.stepMs() + transferMsMax(bytes)
     for (const { log, operation } of prepares) {
       const first = operation.chains[0]?.members[0]?.parts[0]
-      const { group, knownApplied, priority } = first as Part
+      assert(first !== undefined, 'a PREPARE has no part')
+      const { group, knownApplied, priority } = first
       const known = Math.max(knownApplied, this.#deps.knownAppliedOf(group))
       const command = this.#command(this.id.seq + ROUND_SEQS - 1, known, operation)
       const sender = priority ? this.#deps.unthrottled : this.#deps
@@ -155,8 +160,9 @@ export class Round {
 
   #onAnswer(log: LogId, ballotAt: (index: number) => Ballot): void {
     const voters = this.#unanswered.get(log)
-    if (!this.#unanswered.delete(log)) return
-    count(voters as Voters, ballotAt)
+    if (voters === undefined) return
+    this.#unanswered.delete(log)
+    count(voters, ballotAt)
     this.#onVoted()
   }
 
@@ -183,7 +189,7 @@ export class Round {
   }
 
   #command(seq: number, knownApplied: number, operation: Operation): Command {
-    const { barrier } = this.#first.command
+    const { barrier } = this.#first.queued.command
     const { session } = this.id
     return { session, seq, ackedUpTo: this.#ackedUpTo, knownApplied, operation, barrier }
   }
@@ -207,13 +213,14 @@ export class Round {
 
   #onVoted(): void {
     if (--this.#awaited > 0) return
+    assert(this.#unanswered.size === 0, 'a round is decided before all logs have voted')
     this.#deps.counts.preparedMs.observe(this.#endPhase())
-    const [chain] = this.chains as [RunningChain]
-    const [attempt] = chain.attempts as [Attempt]
-    const isAlone = chain.weight === Infinity && chain.outcome === undefined
+    const [chain] = this.chains
+    const attempt = this.#first
+    const isAlone = chain?.weight === Infinity && chain.outcome === undefined
     const { parts } = attempt.queued.command.operation
     const ranges = isAlone ? parts.flatMap(({ checks }) => checks.filter(isRangeCheck)) : NONE
-    if (ranges.length === 0) return this.#decide()
+    if (!isAlone || ranges.length === 0) return this.#decide()
     // Every range has its intent now, so what a scan finds stays true until the decision.
     this.#deps.verifyRanges(ranges, (why) => {
       attempt.why = why
@@ -260,10 +267,12 @@ export class Round {
 
   /** Sends RESOLVE before any reply, so that it is ahead of a next request for the same keys. */
   #resolve(): void {
+    assert(!this.isDecided, 'a round is decided twice')
     this.isDecided = true
     const record = this.anchor.state.transactions.record(this.id)
     const byLog = new Map<LogId, Resolution[number][]>()
     for (const { seq, attempts, outcome } of this.chains) {
+      assert(outcome !== undefined, 'a chain is resolved before it has an outcome')
       if (outcome === 'unknown') continue
       const committed = outcome === 'committed'
       // DECIDE has resolved the parts that its record does not list.
@@ -287,7 +296,8 @@ export class Round {
 
   #sendResolve(parts: Resolution, stamp: number): void {
     this.#awaited++
-    const { group } = parts[0] as Resolution[number]
+    const group = parts[0]?.group
+    assert(group !== undefined, 'a RESOLVE has no part')
     const command = this.#command(this.id.seq, 0, { type: 'resolve-round', stamp, parts })
     this.#deps.send(group, command, this.#deps.stepMs(), (outcome) => {
       const isDone = outcome.type === 'result' && outcome.result.type === 'done'

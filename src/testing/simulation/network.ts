@@ -31,7 +31,6 @@ const REPLAYABLE_FRAMES: ReadonlySet<number> = new Set([
  * Each replay gets a new request id.
  */
 const REPLAYABLE_OPERATIONS: ReadonlySet<string | undefined> = new Set([
-  'prepare',
   'prepare-round',
   'resolve',
   'resolve-round',

@@ -293,7 +293,7 @@ export class SimulatedNode {
       onRemoved: (reason) => this.#server?.stop(() => fatal(reason)),
       fatal
     })
-    // The server of an older build has its features built in.
+    // The features of this build do not fit the server of another.
     if (this.program === undefined) this.features = addFeatures(this.#server, loadRedis(this))
     this.clockObserver.onStart(this.#server)
     this.#server.start()

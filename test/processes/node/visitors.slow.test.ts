@@ -113,8 +113,8 @@ test("a visitor cannot release, renew or lease with another's lock", async () =>
   expect(await http(userToken('ada'), `DELETE ${path}?token=${token}`)).toMatch(/^200/)
 })
 
-test("a visitor cannot leave, await or commit with another's lock", async () => {
-  const [key, value] = [utf8('ada/eve/seat'), utf8('')]
+test("a visitor cannot leave or await another's lock, or see an internal one", async () => {
+  const key = utf8('ada/eve/seat')
   const seeds = seedsFor('WebSocket')
   const routerOf = async (subject: string) =>
     (await openClient({ seeds, token: await visitorToken({ subject }), timeout: 60_000 })).router
@@ -122,24 +122,25 @@ test("a visitor cannot leave, await or commit with another's lock", async () => 
   const call = (router: typeof ann, operation: CallOperation) =>
     new Promise<CallOutcome>((done) => router.call(operation, { timeoutMs: 5_000 }, done))
   const acquire = async (): Promise<number> => {
-    const mode = { isInternal: true, shared: false, wait: true, ttlMs: 30_000, owner: '' }
+    const mode = { isInternal: false, shared: false, wait: true, ttlMs: 30_000, owner: '' }
     const operation = { type: 'acquire', key, ...mode } as const
     const { result } = (await call(ann, { kind: 'mutate-lock', operation })) as {
       result: { token?: number; ticket?: number }
     }
     return result.token ?? result.ticket ?? 0
   }
-  const [token, ticket] = [await acquire(), await acquire()]
-  const checks = [{ type: 'lock', key, isInternal: true, token }] as const
+  await acquire()
+  const ticket = await acquire()
   const calls: readonly CallOperation[] = [
-    { kind: 'await-grant', key, isInternal: true, number: ticket },
-    { kind: 'mutate-lock', operation: { type: 'leave', key, isInternal: true, ticket } },
-    { kind: 'transact', checks, writes: [{ type: 'put', key, value }] }
+    { kind: 'await-grant', key, isInternal: false, number: ticket },
+    { kind: 'mutate-lock', operation: { type: 'leave', key, isInternal: false, ticket } }
   ]
   for (const operation of calls)
     expect(await call(bob, operation), operation.kind).toMatchObject({ failure: FORBIDDEN })
   for (const operation of calls.slice(1))
     expect(await call(ann, operation), operation.kind).toMatchObject({ ok: true })
+  const internal = { kind: 'lock-view', key, isInternal: true } as const
+  expect(await call(ann, internal)).toMatchObject({ failure: FORBIDDEN })
   for (const router of [ann, bob]) await new Promise<void>((done) => router.close(done))
 })
 

@@ -5,7 +5,6 @@ import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Swarm } from '../faults/swarm.ts'
 import { BURST_MS_MAX, ContentionWorkload } from '../workloads/contention.ts'
 import { LockWorkload } from '../workloads/locks.ts'
-import { LoggedLockWorkload } from '../workloads/logged-locks.ts'
 import { checkNobodyStarves } from '../workloads/wide-transactions.ts'
 import { awaitQuiescence, awaitRecovery, settle } from './liveness.ts'
 import { drawShape, hasDefaultLimits } from './shape.ts'
@@ -38,7 +37,7 @@ export function runLockSeed(seed: string): LockSeedReport {
   }
   const locks = new LockWorkload(cluster, depsOf('locksmiths'))
   const contention = new ContentionWorkload(cluster, depsOf('rush'))
-  const workloads = [locks, contention, new LoggedLockWorkload(cluster, depsOf('logged locks'))]
+  const workloads = [locks, contention]
   let failure: string | undefined
   try {
     cluster.boot()

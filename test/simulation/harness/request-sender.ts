@@ -7,6 +7,7 @@ import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
+import { CHAIN, prepareRound } from '../../support/state/rounds.ts'
 
 const GROUP = 1
 /** The key of all requests. */
@@ -59,7 +60,7 @@ export class Sender {
   /** Sends a PREPARE as the node `from`. */
   prepare(from: SimulatedNode, valueBytes = 0): number {
     const work = { checks: [], writes: [put(0, valueBytes)] }
-    const operation = { type: 'prepare', anchor: GROUP + 1, anchorKnownApplied: 0, work } as const
+    const operation = prepareRound(GROUP, work, GROUP + 1, CHAIN + this.#lastId)
     const body = command(this.#lastId + 1, operation)
     return this.#request(from.name, { kind: 'mutate', timeoutMs: 4_000, body })
   }

@@ -39,7 +39,6 @@ import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.
 import { IdempotentTransferWorkload } from '../workloads/idempotent-transfers.ts'
 import { LibraryLockWorkload } from '../workloads/library-locks.ts'
 import { LockWorkload } from '../workloads/locks.ts'
-import { LoggedLockWorkload } from '../workloads/logged-locks.ts'
 import { checkRefusedWrite } from '../workloads/refused-writes.ts'
 import { ScanWorkload } from '../workloads/scans.ts'
 import { SetWorkload } from '../workloads/sets.ts'
@@ -161,7 +160,6 @@ class SeedScenario {
   readonly #locks: LockWorkload | undefined
   readonly #libraryLocks: LibraryLockWorkload | undefined
   readonly #contention: ContentionWorkload | undefined
-  readonly #loggedLocks: LoggedLockWorkload | undefined
   readonly #writeOrder: WriteOrderWorkload | undefined
   readonly #busyCounters: BusyCounterWorkload | undefined
   readonly #historyMode: HistoryMode
@@ -207,7 +205,6 @@ class SeedScenario {
     this.#locks = this.#drawWorkload(LockWorkload, 'locksmiths')
     this.#libraryLocks = this.#drawWorkload(LibraryLockWorkload, 'library locks')
     this.#contention = this.#drawWorkload(ContentionWorkload, 'contention')
-    this.#loggedLocks = this.#drawWorkload(LoggedLockWorkload, 'logged locks')
     this.#writeOrder = this.#drawWorkload(WriteOrderWorkload, 'write order')
     this.#busyCounters = this.#drawWorkload(BusyCounterWorkload, 'busy counters')
     this.#moments =
@@ -235,7 +232,6 @@ class SeedScenario {
       this.#locks,
       this.#libraryLocks,
       this.#contention,
-      this.#loggedLocks,
       this.#scans,
       this.#stableKeys,
       this.#backups,
@@ -292,7 +288,6 @@ class SeedScenario {
     this.#locks?.start()
     this.#libraryLocks?.start()
     this.#contention?.start()
-    this.#loggedLocks?.start()
     this.#watchers?.start()
     this.#scans?.start()
     this.#stableKeys?.start()

@@ -47,7 +47,7 @@ const countersOf = (fixture: LogsFixture) =>
     return record && utf8Text(record.value)
   })
 
-test('a transaction is one entry, and a late PREPARE of it applies nothing', () => {
+test('a transaction is one entry, and its retry applies nothing after a split', () => {
   const fixture = new LogsFixture('late prepare', 1)
   const { raft } = replicaOf(fixture, 1)
   const { lastIndex } = raft.status
@@ -57,8 +57,6 @@ test('a transaction is one entry, and a late PREPARE of it applies nothing', () 
   expect(counts).toMatchObject({ started: 1, committed: 1, oneEntry: 1 })
   fixture.setLogs(4)
   fixture.expectLogs(4)
-  const prepare = { type: 'prepare', anchor: 1, anchorKnownApplied: 1, work: workIn(2) } as const
-  expect(send(fixture, 2, 1, prepare).result).toEqual({ type: 'ended', committed: true })
   expect(send(fixture, 1, 1, transact()).result?.type).toBe('transacted')
   fixture.cluster.run(5_000)
   expect(countersOf(fixture)).toEqual(['1', '1'])

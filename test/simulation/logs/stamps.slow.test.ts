@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
-import { RESULT, type Result } from '../../../src/base/protocol/result.ts'
+import { RESULT, type Result, type Vote } from '../../../src/base/protocol/result.ts'
 import { STAMP_LEAD_MS_MAX, type Stamp, stampAt } from '../../../src/base/protocol/stamp.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
@@ -17,6 +17,7 @@ import {
   startCluster
 } from '../../support/simulation/cluster.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
+import { decideRound, prepareRound, ROUND } from '../../support/state/rounds.ts'
 import { RecoveryFixture } from '../harness/recovery-fixture.ts'
 import { Connection, homeLeader } from '../redis/connection.ts'
 import { keyIn, LogsFixture, releasedOn, serverOf } from './fixture.ts'
@@ -28,12 +29,10 @@ const HOUR_MS = 3_600_000
 
 const putIn = (group: GroupId) => ({ type: 'put', key: keyIn(group), value: utf8('v') }) as const
 const workIn = (group: GroupId) => ({ checks: [], writes: [putIn(group)] })
-const prepareIn = (group: GroupId, anchor: GroupId): Operation => {
-  return { type: 'prepare', anchor, anchorKnownApplied: 1, work: workIn(group) }
-}
+const prepareIn = (group: GroupId, anchor: GroupId) => prepareRound(group, workIn(group), anchor)
 
 function propose(replica: Replica, operation: Operation, done: (result: Result) => void): void {
-  const command = { session: 'a'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
+  const command = { session: 'a'.repeat(32), seq: ROUND, ackedUpTo: 0, knownApplied: 1, operation }
   replica.propose(encodeCommand(command), {
     respond: ({ body }) => done(RESULT.decode(body)),
     isExpired: () => false
@@ -138,9 +137,9 @@ test.each(['coordinator', 'resolver'])(
   (who) => {
     const fixture = new Fixture()
     const coordinator = fixture.server(1).transactions
-    const { vote } = fixture.run(2, prepareIn(2, 1)) as Extract<Result, { type: 'prepared' }>
+    const { ballots } = fixture.run(2, prepareIn(2, 1)) as Extract<Result, { type: 'voted' }>
     fixture.jump(1, 1_000)
-    fixture.run(1, { type: 'decide', work: workIn(1), votes: [vote] })
+    fixture.run(1, decideRound(1, workIn(1), ballots[0] as Vote[]))
     const commit = fixture.changed.get(1) as Stamp
     const [part] = fixture.replica(2).state.transactions.parts()
     if (who === 'resolver' && part) fixture.server(2).transactions.push(part.ref, 2)

@@ -9,6 +9,7 @@ import { longTest } from '../../long-test.ts'
 import type { PlainReply } from '../../support/redis/plain-reply.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
+import { prepareRound } from '../../support/state/rounds.ts'
 import { Connection, homeLeader, numbered, type Pending } from './connection.ts'
 
 // A call that reads the key `large` is too slow for the event loop.
@@ -106,8 +107,7 @@ test('a slow script does not write a key that a transaction has prepared meanwhi
   const pending = redis.send(copying(100))
   cluster.run(150)
   const writes = [{ type: 'put', key: utf8('{redis:0}first'), value: utf8('2') } as const]
-  const anchor = { anchor: 3 - group, anchorKnownApplied: 1 }
-  const operation = { type: 'prepare', ...anchor, work: { checks: [], writes } } as const
+  const operation = prepareRound(group, { checks: [], writes }, 3 - group)
   const command = { session: 'a'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
   const call = { kind: 'forward', group, command: encodeCommand(command) } as const
   awaitResult(cluster, (done) => cluster.nodes[0]?.server?.call(call, { timeoutMs: 5_000 }, done))

@@ -11,7 +11,6 @@ import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 import type { ClusterOptions } from '../../support/simulation/simulated-cluster.ts'
-import { SecuredCluster } from '../access/secured-cluster.ts'
 
 // Goal: a client with thousands of waits learns of each grant at once, and is otherwise silent.
 
@@ -189,21 +188,4 @@ test('a relay that has no room for more polls still forwards other calls', () =>
     20_000
   )
   waits.expectServed()
-})
-
-test("polls that use up a user's quota leave room for the user's writes to wait", () => {
-  const secured = new SecuredCluster('quota', { partitions: 1 }).enable()
-  const ada = secured.connect('ada')
-  const name = { key: utf8('ada/key'), isInternal: true }
-  const mode = { shared: false, wait: true, ttlMs: TTL_MS, owner: '' }
-  const acquire = { kind: 'mutate-lock', operation: { type: 'acquire', ...name, ...mode } } as const
-  secured.call(ada, acquire)
-  const queued = secured.call(ada, acquire)
-  if (!('result' in queued && queued.result.type === 'waiting')) expect.fail('no waiter')
-  const poll = { kind: 'await-grant', ...name, number: queued.result.ticket } as const
-  for (let i = 0; i < WAITING_MAX; i++) ada.call(poll, OPTIONS, () => {})
-  secured.cluster.run(1_000)
-  expect(secured.codeOf(ada, poll)).toBe('overloaded')
-  const operation = { type: 'delete', key: name.key } as const
-  expect(secured.codeOf(ada, { kind: 'mutate', operation })).toBe('unknown_outcome')
 })

@@ -3,7 +3,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import { idempotencyLockName } from '../../../src/base/protocol/idempotency.ts'
 import type { Consistency } from '../../../src/base/protocol/request.ts'
-import { RESULT, type Result } from '../../../src/base/protocol/result.ts'
+import { isYes, RESULT, type Result } from '../../../src/base/protocol/result.ts'
 import { keyAfter } from '../../../src/base/protocol/scan.ts'
 import { ScanStream } from '../../../src/client/operations/scans/scan.ts'
 import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
@@ -17,6 +17,7 @@ import { reportTransactions } from '../../../src/interfaces/inspection/node/tran
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
+import { CHAIN, prepareRound } from '../../support/state/rounds.ts'
 import { routerContext } from '../harness/callers.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, numbered } from '../redis/connection.ts'
@@ -118,7 +119,7 @@ class Fixture {
     const span = { start: KEY, end: keyAfter(KEY) }
     const query = { groups, span, reverse: false, keysOnly: false, limit: 10, consistency }
     const context = routerContext(this.server.localClient)
-    expect(context.merging?.mergeableGroups(query)).toMatchObject([{ isOrdered: true }])
+    expect(context.merging?.mergeableGroups(query)).toHaveLength(1)
     let message: string | undefined
     new ScanStream(context, query, { timeoutMs: CALL_TIMEOUT_MS }).next((batch) => {
       message = batch.ok ? '' : batch.failure.message
@@ -138,7 +139,7 @@ class Fixture {
     return isDone() || sim.runWhile(sim.now + this.#observedMs, isDone) ? 'runs' : 'waits'
   }
 
-  /** Takes a pessimistic lock through the log, and returns its token. */
+  /** Takes an internal lock, and returns its token. */
   lock(key: Uint8Array): number {
     const lock = { key, isInternal: true, shared: false, ttlMs: 5_000, owner: '', wait: false }
     const result = this.send({ type: 'acquire', ...lock })()
@@ -153,11 +154,12 @@ function reactionOf(wait: () => Answer | undefined): string {
   const result = wait()
   if (result === undefined) return 'waits'
   if (result.type === 'refused') return 'refused'
-  return result.type === 'aborted' ? 'aborts' : 'runs'
+  const isAborted =
+    result.type === 'voted' ? !result.ballots.every(isYes) : result.type === 'aborted'
+  return isAborted ? 'aborts' : 'runs'
 }
 
-const prepare = (f: Fixture) =>
-  f.send({ type: 'prepare', anchor: 1, anchorKnownApplied: 1, work: workOn(KEY) })
+const prepare = (f: Fixture, chain = CHAIN) => f.send(prepareRound(f.group, workOn(KEY), 1, chain))
 
 const OBSTACLES = {
   chunks: ({ cluster, replica }: Fixture) => {
@@ -177,8 +179,7 @@ const OBSTACLES = {
     const locks = { shared: [], exclusive: [KEY], spans: [], priority: { time: 1, id: 1 } }
     f.call({ kind: 'lock-set', group: f.group, request: { type: 'acquire', number: 0, ...locks } })
   },
-  intent: (f: Fixture) => prepare(f)(),
-  'logged-lock': (f: Fixture) => f.lock(KEY),
+  intent: (f: Fixture) => prepare(f, CHAIN + 1)(),
   // The fixture has damaged the value, because that needs a restart.
   lost: ({ replica }: Fixture) =>
     expect(replica.tryRead()?.get(KEY)).toMatchObject({ type: 'lost' })
@@ -223,23 +224,23 @@ const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
 }
 
 const REACTIONS = `
-path                      chunks  expiry  backup     barrier  pess.     intent  logged-lock  lost
-put                       waits   runs    waits      waits    waits     waits   waits        runs
-increment                 waits   runs    waits      waits    waits     waits   waits        refused
-single-partition commit   waits   runs    waits      waits    waits     waits   aborts       runs
-anchor within a log       waits   runs    waits      waits    waits     aborts  two-phase    runs
-participant within a log  waits   runs    two-phase  waits    aborts    aborts  two-phase    runs
-PREPARE                   waits   runs    waits      aborts   aborts    aborts  aborts       runs
-Redis write               waits   runs    waits      waits    waits     waits   waits        refused
-start of a sweep          waits   waits   runs       runs     runs      runs    runs         runs
-strong get                waits   waits   runs       runs     runs      waits   runs         refused
-session get               waits   waits   runs       runs     runs      waits   runs         refused
-eventual get              runs    runs    runs       runs     runs      runs    runs         refused
-strong scan               waits   waits   runs       runs     runs      waits   runs         refused
-eventual scan             waits   runs    runs       runs     runs      runs    runs         refused
-strong merged scan        waits   waits   runs       runs     runs      waits   runs         refused
-eventual merged scan      waits   runs    runs       runs     runs      runs    runs         refused
-Redis read                waits   waits   runs       runs     runs      waits   runs         refused
+path                      chunks  expiry  backup     barrier  pess.     intent  lost
+put                       waits   runs    waits      waits    waits     waits   runs
+increment                 waits   runs    waits      waits    waits     waits   refused
+single-partition commit   waits   runs    waits      waits    waits     waits   runs
+anchor within a log       waits   runs    waits      waits    waits     aborts  runs
+participant within a log  waits   runs    two-phase  waits    aborts    aborts  runs
+PREPARE                   waits   runs    waits      aborts   aborts    aborts  runs
+Redis write               waits   runs    waits      waits    waits     waits   refused
+start of a sweep          waits   waits   runs       runs     runs      runs    runs
+strong get                waits   waits   runs       runs     runs      waits   refused
+session get               waits   waits   runs       runs     runs      waits   refused
+eventual get              runs    runs    runs       runs     runs      runs    refused
+strong scan               waits   waits   runs       runs     runs      waits   refused
+eventual scan             waits   runs    runs       runs     runs      runs    refused
+strong merged scan        waits   waits   runs       runs     runs      waits   refused
+eventual merged scan      waits   runs    runs       runs     runs      runs    refused
+Redis read                waits   waits   runs       runs     runs      waits   refused
 `
 
 const [HEAD = [], ...ROWS] = REACTIONS.trim()
@@ -255,20 +256,14 @@ describe.each(Object.entries(OBSTACLES))('%s', (name, raise) => {
   })
 })
 
-test.each([
-  ['chunks', 'waits'],
-  ['expiry', 'runs'],
-  ['backup', 'waits'],
-  ['barrier', 'waits'],
-  ['pessimistic-lock', 'waits']
-] as const)('beside %s, a write whose logged lock is released %s', (name, reaction) => {
-  const fixture = new Fixture(name)
-  if (name === 'expiry') OBSTACLES.expiry(fixture)
+test('a write that meets a logged lock of an old release is repeated until that has ended', () => {
+  const fixture = new Fixture()
   const token = fixture.lock(KEY)
-  const put = fixture.send(putOf(KEY))
-  if (name !== 'expiry') OBSTACLES[name](fixture)
-  fixture.send({ type: 'release', key: KEY, isInternal: true, token })
-  expect(reactionOf(put)).toBe(reaction)
+  const put = { kind: 'mutate', operation: putOf(KEY) } as const
+  expect(fixture.call(put)).toBe('waits')
+  fixture.send({ type: 'release', key: KEY, isInternal: true, token })()
+  fixture.cluster.run(1_000)
+  expect(fixture.replica.state.read(KEY)?.value).toEqual(put.operation.value)
 })
 
 test('the lock of an idempotent HTTP request is no obstacle, and no transaction', () => {
@@ -277,6 +272,4 @@ test('the lock of an idempotent HTTP request is no obstacle, and no transaction'
   fixture.lock(idempotencyLockName(utf8('redis:0')))
   expect.soft(listed()).toBe(0)
   expect.soft(commitInLog(fixture, [keyIn(fixture.group - 1), KEY])).toBe('runs')
-  fixture.lock(KEY)
-  expect(listed()).toBe(1)
 })

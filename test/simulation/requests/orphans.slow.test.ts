@@ -7,6 +7,7 @@ import { ROUND_SEQS } from '../../../src/base/protocol/round.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import { prepareRound } from '../../support/state/rounds.ts'
 import { keyIn, LogsFixture, serverOf } from '../logs/fixture.ts'
 
 // Goal: a participant ends the transactions that have lost their coordinator, and only those.
@@ -77,7 +78,7 @@ test('one check aborts all parts of a transaction, however many partitions it ha
   keyByGroup.delete(1)
   for (const [group, key] of keyByGroup) {
     const work = { checks: [], writes: [{ type: 'put', key, value: key }] } as const
-    const operation = { type: 'prepare', anchor: 1, anchorKnownApplied: 1, work } as const
+    const operation = prepareRound(group, work, 1)
     const command = { session: 'a'.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 1, operation }
     nodeReplicas
       .get(group)

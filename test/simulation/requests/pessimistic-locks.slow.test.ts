@@ -3,21 +3,12 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from '../../../src/base/protocol/limits.ts'
 import type { PessimisticLock, Priority } from '../../../src/base/protocol/pessimistic-lock.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
-import type { Check } from '../../../src/base/protocol/transaction.ts'
-import type { CallContext } from '../../../src/client/operations/call-context.ts'
-import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
-import {
-  type TransactionStep,
-  writesOf
-} from '../../../src/client/operations/transactions/transaction-steps.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import {
   PARKED_BYTES_MAX,
   REQUEST_BOUNDS
 } from '../../../src/core/server/requests/admission-control.ts'
-import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
-import { routerContext } from '../harness/callers.ts'
 import { Connection } from '../redis/connection.ts'
 
 // Goal: pessimistic locks are granted in the order of their priority, and keep out exactly what
@@ -113,22 +104,9 @@ test('the commit of a lock holder is admitted although the node is overloaded', 
   expect(handler?.inFlight).toBe(REQUEST_BOUNDS.initial + 1)
 })
 
-type Started = ReturnType<typeof start>
-
-const BLOCKERS: Readonly<Record<string, (started: Started) => void>> = {
-  'a pessimistic lock': ({ lock }) => void lock('', { time: 0, id: 1 }, { shared: [KEY] }),
-  'the lock of an older client': ({ cluster }) => {
-    const { locks } = routerContext((cluster.clients[0] as SimulatedClient).router)
-    const spec = { key: KEY, isInternal: true, shared: true, ttlMs: 2_000, owner: '', waitMs: 0 }
-    locks.acquire(spec, { timeoutMs: 5_000 }, () => {})
-    cluster.run(50)
-  }
-}
-
-test.for(Object.keys(BLOCKERS))('writes that wait for %s keep no others out', (blocker) => {
-  const started = startWarm('bystander')
-  const { step, flood, handler } = started
-  BLOCKERS[blocker]?.(started)
+test('writes that wait for a pessimistic lock keep no others out', () => {
+  const { lock, step, flood, handler } = startWarm('bystander')
+  lock('', { time: 0, id: 1 }, { shared: [KEY] })
   flood(PUT)
   expect(handler?.inFlight).toBeGreaterThanOrEqual(REQUEST_BOUNDS.initial)
   expect(step('other', { kind: 'mutate', operation: OTHER_PUT })).toEqual(['other'])
@@ -190,50 +168,4 @@ test('a Redis write waits for locks', () => {
   expect([pending.reply, new Connection(cluster).run('get k')]).toEqual([undefined, 'old'])
   release(1)
   expect(pending.wait()).toBe('OK')
-})
-
-test('older and current clients take turns on the same keys', () => {
-  const cluster = startCluster('mixed', 1, 0, { replicas: 1, partitions: 8, clients: 6 })
-  const keys = ['a', 'b'].map(utf8)
-  const steps = keys.flatMap((key): TransactionStep[] => [
-    { type: 'get', key },
-    { type: 'increment', key, by: 1 }
-  ])
-  const commits = cluster.clients.map(() => 0)
-  const work = (context: CallContext, i: number): void => {
-    runTransaction(context, { if: [], steps, otherwise: [] }, { timeoutMs: 5_000 }, ({ ok }) => {
-      expect(ok).toBe(true)
-      commits[i] = (commits[i] ?? 0) + 1
-      work(context, i)
-    })
-  }
-  /** Locks one key after the other through the log, as older clients do, and then commits. */
-  const workAsOlder = (context: CallContext, i: number, checks: readonly Check[] = []): void => {
-    const options = { timeoutMs: 5_000 }
-    const key = keys[checks.length]
-    if (key === undefined) {
-      const writes = writesOf(steps)
-      context.call({ kind: 'transact', checks, writes }, options, (outcome) => {
-        const isCommitted = 'decision' in outcome && outcome.decision.type === 'committed'
-        if (isCommitted) commits[i] = (commits[i] ?? 0) + 1
-        workAsOlder(context, i, isCommitted ? [] : checks)
-      })
-      return
-    }
-    const name = { key, isInternal: true }
-    const onAnswer = (outcome: CallOutcome<'mutate-lock' | 'await-grant'>): void => {
-      const result = outcome.ok ? outcome.result : undefined
-      if (result?.type === 'waiting')
-        context.call({ kind: 'await-grant', ...name, number: result.ticket }, options, onAnswer)
-      else if (result?.type === 'granted')
-        workAsOlder(context, i, [...checks, { type: 'lock', ...name, token: result.token }])
-    }
-    const terms = { shared: false, wait: true, ttlMs: 5_000, owner: '' }
-    const operation = { type: 'acquire', ...name, ...terms } as const
-    context.call({ kind: 'mutate-lock', operation }, options, onAnswer)
-  }
-  for (const [i, { router }] of cluster.clients.entries())
-    (i % 2 === 0 ? work : workAsOlder)(routerContext(router), i)
-  const hasServedAll = cluster.runTo(1_500, () => commits.every((count) => count >= 8))
-  expect(hasServedAll, String(commits)).toBe(true)
 })

@@ -13,6 +13,7 @@ import { CursorMoved } from '../../../src/layers/sealed-cluster/standby.ts'
 import { verify } from '../../../src/layers/standby/verify.ts'
 import { toArray } from '../../support/files/workload.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import { decideRound, prepareRound, ROUND } from '../../support/state/rounds.ts'
 import { FULL_HISTORY } from '../faults/history.ts'
 import { keysApart, numbered } from '../redis/connection.ts'
 import { dropHistory, ELEMENTS, putsOf, startPair } from './fixture.ts'
@@ -106,14 +107,10 @@ test('a write that was prepared before a flush, and commits after it, stays hidd
     checks: [],
     writes: [{ type: 'put', key: utf8(key), value: utf8('late') }]
   } as const
-  propose(2, { type: 'prepare', anchor: 1, anchorKnownApplied: 1, work })
+  propose(2, prepareRound(2, work, 1))
   propose(2, { type: 'flush-sections', sections: [sectionOf(0, 'tagged')] }, 2)
   const checks = [{ type: 'exists', key: CURSOR_KEY, exists: false }] as const
-  propose(1, {
-    type: 'decide',
-    votes: [{ group: 2, applied: 1, results: [] }],
-    work: { checks, writes: [] }
-  })
+  propose(1, decideRound(1, { checks, writes: [] }, [{ group: 2, applied: 1, results: [] }]), ROUND)
   await world.run(500)
   expect(east.changes.of(2).map(({ value }) => value)).toContain('late')
   await copy()

@@ -4,7 +4,8 @@ import type { Operation } from '../../../src/base/protocol/command.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
-import type { RetiredType, WorkCheck } from '../../../src/base/protocol/transaction.ts'
+import type { RetiredStep } from '../../../src/base/protocol/retired-steps.ts'
+import type { WorkCheck } from '../../../src/base/protocol/transaction.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { isSavedRow } from '../../../src/core/state/backup/rows.ts'
 import { isPageRow } from '../../../src/core/state/redis/pages.ts'
@@ -129,7 +130,7 @@ const NO_VALUES: readonly Case[] = []
 
 /** A RESOLVE applies the same intents as that of a round. */
 export const CASES: {
-  readonly [Type in Exclude<TypeWithRows, RetiredType | 'resolve'>]: readonly Case[]
+  readonly [Type in Exclude<TypeWithRows, RetiredStep['type'] | 'resolve'>]: readonly Case[]
 } = {
   put: [{ isBlind: true, act: (run) => run.mutate(put('a', 'new')), after: { a: 'new' } }],
   delete: [

@@ -4,19 +4,14 @@ import type { WatchedChange } from '../../../src/base/protocol/watch.ts'
 import { WatchPoller } from '../../../src/client/operations/watches/watch-poller.ts'
 import { newWatchedPartition } from '../../../src/client/operations/watches/watched-partition.ts'
 import { BLOCK_BYTES } from '../../../src/core/state/history/blocks.ts'
+import { CHAIN, decideRound, prepareRound, ROUND } from '../../support/state/rounds.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { Connection, homeLeader, numbered } from '../redis/connection.ts'
 import { changesOf, GROUPS, HistoryFixture, nameOf, putOf, spanOf } from './fixture.ts'
 
 // Goal: no change follows a closed stamp that covers it, and a reader gets that stamp soon.
 
-const prepareOf = (name: string) =>
-  ({
-    type: 'prepare',
-    anchor: 3,
-    anchorKnownApplied: 1,
-    work: { checks: [], writes: [putOf(name)] }
-  }) as const
+const prepareOf = (name: string) => prepareRound(1, { checks: [], writes: [putOf(name)] }, 3)
 const querySince = (since: number, bytesMax: number) => ({
   stamps: true,
   bytesMax,
@@ -54,19 +49,15 @@ test('pages that are cut short stay below the stamp of a late resolve', () => {
   const fixture = new HistoryFixture(1)
   const since = fixture.leader().stamp
   fixture.fill('a', 3, BLOCK_BYTES)
-  const transaction = fixture.apply(prepareOf('late'))
+  fixture.apply(prepareOf('late'))
   const { applied, counter } = fixture.leader().state
   const votes = [
     { group: 1, applied: applied.index, results: [{ type: 'written', revision: counter }] }
   ] as const
-  fixture.apply(
-    { type: 'decide', votes, work: { checks: [], writes: [putOf('anchor', 1, 3)] } },
-    3,
-    transaction
-  )
+  fixture.apply(decideRound(3, { checks: [], writes: [putOf('anchor', 1, 3)] }, votes), 3, ROUND)
   const { stamp } = fixture.leader(3)
   fixture.fill('b', 3, BLOCK_BYTES)
-  fixture.apply({ type: 'resolve', committed: true, stamp }, 1, transaction)
+  fixture.apply({ type: 'resolve', committed: true, stamp }, 1, CHAIN)
   fixture.fill('c', 3, BLOCK_BYTES)
   const pages = fixture.pages({ group: 1, after: 0 }, querySince(since, 1))
   const changes = changesOf(pages)

@@ -2,11 +2,14 @@ import { expect } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { type Command, encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import { isYes } from '../../../src/base/protocol/result.ts'
 import type { Check, TransactionOperation, Work } from '../../../src/base/protocol/transaction.ts'
 import { encodeBody } from '../../../src/core/state/log/log-entry.ts'
+import { LogState } from '../../../src/core/state/log-state.ts'
 import { loadSavedState, NO_ROWS } from '../../../src/core/state/saved-state/meta.ts'
 import { type ApplyResult, StateMachine } from '../../../src/core/state/state-machine.ts'
 import { MapTable } from './fixture.ts'
+import { prepareRound } from './rounds.ts'
 
 export const [A, B, C] = ['a', 'b', 'c'].map((name) => name.repeat(32)) as [string, string, string]
 export const LIMITS = {
@@ -41,17 +44,11 @@ export const exists = (key: string, is: boolean): Check => {
 export const workOf = (writes: readonly DataOperation[], checks: readonly Check[] = []): Work => {
   return { checks, writes }
 }
-export const create = (work: Work): Operation => ({ type: 'create', others: [2], work })
-export const prepare = (work: Work): Operation => ({
-  type: 'prepare',
-  anchor: 2,
-  anchorKnownApplied: 0,
-  work
-})
+/** Prepares a chain, to which PartitionFixture gives the id of the command. */
+export const prepare = (work: Work): Operation => prepareRound(1, work, 2)
 export const transact = (work: Work): Operation => {
   return { type: 'transact', parts: [{ group: 1, knownApplied: 0, ...work }] }
 }
-export const COMMIT = { type: 'commit', term: 1, votes: [] } as const
 export const ABORT: TransactionOperation = { type: 'abort', why: 'ended', knownApplied: 0 }
 export const resolve = (committed: boolean): TransactionOperation => ({
   type: 'resolve',
@@ -61,6 +58,12 @@ export const forget = (seq: number): TransactionOperation => {
   return { type: 'forget', transactions: [{ session: A, seq }] }
 }
 export const ended = (committed: boolean) => ({ type: 'ended', committed })
+/** The steps of version 6, which only old logs contain. */
+export const OLD = {
+  create: (work: Work): Operation => ({ type: 'create', others: [2], work }),
+  prepare: (work: Work): Operation => ({ type: 'prepare', anchor: 2, anchorKnownApplied: 0, work }),
+  commit: { type: 'commit', term: 1, votes: [] }
+} as const
 export const aborted = (why: string) => ({ type: 'aborted', why })
 
 export class PartitionFixture {
@@ -77,18 +80,23 @@ export class PartitionFixture {
   run(seq: number, operation: Operation, more: Partial<Command> = {}): ApplyResult {
     const index = this.machine.applied.index + 1
     const numbers = { session: A, seq, ackedUpTo: 0, knownApplied: index - 1 }
-    const bytes = encodeCommand({ ...numbers, operation, ...more })
-    return this.machine.apply(
-      index,
-      1,
-      encodeBody(this.time, [bytes], this.clusterVersion)
-    )[0] as ApplyResult
+    const own =
+      operation.type === 'prepare-round'
+        ? { ...operation, chains: operation.chains.map((chain) => ({ ...chain, seq })) }
+        : operation
+    const bytes = encodeCommand({ ...numbers, operation: own, ...more })
+    const data = encodeBody(this.time, [bytes], this.clusterVersion)
+    const entry = { index, term: 1, kind: 'command', data } as const
+    return new LogState(this.machine).apply(entry, () => undefined).results[0] as ApplyResult
   }
 
-  /** Like `run`, but unwraps the result. */
+  /** Like `run`, but unwraps the result, and the ballot of a PREPARE. */
   result(seq: number, operation: Operation, more: Partial<Command> = {}): unknown {
     const answer = this.run(seq, operation, more)
-    return answer.type === 'result' ? answer.result : answer
+    if (answer.type !== 'result') return answer
+    if (answer.result.type !== 'voted') return answer.result
+    const [ballot] = answer.result.ballots
+    return isYes(ballot) ? { type: 'prepared', vote: ballot[0] } : { type: 'aborted', why: ballot }
   }
 
   text(key: string): string | undefined {

@@ -2,6 +2,7 @@ import * as fc from 'fast-check'
 import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
 import { LOG_NUMBER_MAX } from '../../../src/base/protocol/limits.ts'
 import type { KeyResult, TransactionResult, Vote } from '../../../src/base/protocol/result.ts'
+import type { RetiredStep } from '../../../src/base/protocol/retired-steps.ts'
 import type {
   Check,
   Part,
@@ -64,7 +65,7 @@ export function anyWork({ key, data, count }: Arbitraries): fc.Arbitrary<Work> {
 
 export function transactionOperations(
   arbitraries: Arbitraries
-): fc.Arbitrary<TransactionOperation> {
+): fc.Arbitrary<TransactionOperation | RetiredStep> {
   const { count, group, session } = arbitraries
   const work = anyWork(arbitraries)
   const part: fc.Arbitrary<Part> = fc

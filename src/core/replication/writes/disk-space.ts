@@ -169,9 +169,8 @@ export function diskSpaceRejection(
   }
   const rank = space === 'keeps' && isLow && removesMore(replica, operation, deps) ? 'frees' : space
   const rejection = isLow ? levelRejection(replica, operation, rank, deps) : undefined
-  // A CREATE directly follows its `transact`, which was charged.
-  if (rejection !== undefined || operation.type === 'create') return rejection
-  if (isLow && (operation.type === 'transact' || operation.type === 'prepare')) {
+  if (rejection !== undefined) return rejection
+  if (isLow && (operation.type === 'transact' || operation.type === 'prepare-round')) {
     const copiedBytes = recordedBytes(replica, operation, deps)
     const problem = copyProblem(deps, partitionsOf(replica, operation), copiedBytes)
     if (problem !== undefined) return rejected('unavailable', problem)

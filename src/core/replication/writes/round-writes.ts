@@ -1,8 +1,15 @@
+import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { type Command, encodeCommand, operationBytes } from '../../../base/protocol/command.ts'
 import { originOf } from '../../../base/protocol/origin.ts'
 import type { AbortReason } from '../../../base/protocol/result.ts'
-import type { Chain, Member, RoundStep, RoundStepOf } from '../../../base/protocol/round-steps.ts'
+import {
+  type Chain,
+  isRoundStep,
+  type Member,
+  type RoundStep,
+  type RoundStepOf
+} from '../../../base/protocol/round-steps.ts'
 import { keysOfWork, type Part, type TransactionId } from '../../../base/protocol/transaction.ts'
 import { BLOCKED } from '../../state/two-phase-commit/dry-run.ts'
 import { type Obstacle, obstacleOf } from '../partition/obstacles.ts'
@@ -16,10 +23,16 @@ import type { WrittenReplica } from './leader-writes.ts'
 
 type Voting = RoundStepOf<'prepare-round' | 'decide-round'>
 
-/** One part of a round, as a command of its partition. */
+/** One part of a round, as a command of its partition. That command is never proposed. */
 interface Step {
   readonly replica: WrittenReplica
   readonly command: Command
+}
+
+/** A PREPARE or DECIDE that its leader has received. */
+interface Poll {
+  readonly write: Write
+  readonly operation: Voting
 }
 
 /** The round waits, or has been answered. */
@@ -29,7 +42,8 @@ const NONE = [] as const
 /** `target` is the partition that the command was sent to. */
 export function submitRoundStep(target: WrittenReplica, write: Write): void {
   const { command, responder } = write
-  const operation = command.operation as RoundStep
+  const { operation } = command
+  assert(isRoundStep(operation), 'the command is no step of a round')
   if (!target.mayServe) return responder.respond(target.notLeader())
   const stored = lookupResult(target.state, command)
   const reply = stored
@@ -42,7 +56,7 @@ export function submitRoundStep(target: WrittenReplica, write: Write): void {
   if (pause?.type === 'chunks')
     return responder.respond(resultReply(target.state.applied.index, BLOCKED))
   if (operation.type === 'resolve-round') resolve(target, write, operation)
-  else vote(target, write, operation)
+  else vote(target, { write, operation })
 }
 
 const mayWait = (operation: RoundStep): boolean =>
@@ -50,57 +64,70 @@ const mayWait = (operation: RoundStep): boolean =>
     ? operation.parts.every(({ group }) => group === operation.parts[0]?.group)
     : operation.chains.length === 1
 
-function vote(target: WrittenReplica, write: Write, operation: Voting): void {
+function vote(target: WrittenReplica, poll: Poll): void {
+  const { write, operation } = poll
   const steps: Step[] = []
   const refusals = new Map<Member, AbortReason>()
   let hasPriority = false
   for (const { seq, members } of operation.chains) {
     for (const member of members) {
       for (const work of member.parts) {
-        const replica = target.log.get(work.group)
-        const step = replica && { replica, command: commandOf(write.command, seq, work) }
-        const refusal = step ? refusalOf(step, work, member, write) : 'blocked'
-        if (refusal === STOPPED) return
-        if (refusal === undefined) steps.push(step as Step)
-        else refusals.set(member, refusal)
         hasPriority ||= work.priority !== undefined
+        const replica = target.log.get(work.group)
+        if (replica === undefined) {
+          refusals.set(member, 'blocked')
+          continue
+        }
+        const step = { replica, command: commandOf(poll, seq, { ...member, parts: [work] }) }
+        const refusal = refusalOf(step, work, member, poll)
+        if (refusal === STOPPED) return
+        if (refusal === undefined) steps.push(step)
+        else refusals.set(member, refusal)
       }
     }
   }
   const isRewritten = hasPriority || refusals.size > 0
-  const checked = isRewritten ? rewritten(target, write, refusals) : write
+  const checked = isRewritten ? rewritten(target, poll, refusals) : write
   const proposal = target.log.add(target.writes, write.responder, checked)
   for (const { replica, command } of steps) replica.writes.onProposed(command, proposal)
 }
 
-function commandOf({ session, barrier, operation }: Command, seq: number, work: Part): Command {
-  const step =
-    operation.type === 'prepare-round'
-      ? ({ type: 'prepare', anchor: operation.anchor, anchorKnownApplied: 0, work } as const)
-      : ({ type: 'decide', votes: NONE, work } as const)
-  return { session, seq, ackedUpTo: 0, knownApplied: 0, operation: step, barrier }
+/** The round with only `member`, under the id of that member's chain. */
+function commandOf({ write, operation }: Poll, seq: number, member: Member): Command {
+  const { session, barrier } = write.command
+  const alone = withChains(operation, [{ seq, members: [member] }])
+  return { session, seq, ackedUpTo: 0, knownApplied: 0, operation: alone, barrier }
 }
+
+/** Requires: the members are copies of those of `operation`. */
+const withChains = (operation: Voting, chains: readonly Chain[]): Voting =>
+  ({ ...operation, chains }) as Voting
 
 function refusalOf(
   { replica, command }: Step,
   work: Part,
   member: Member,
-  write: Write
+  poll: Poll
 ): AbortReason | typeof STOPPED | undefined {
-  const { chains } = write.command.operation as Voting
+  const {
+    write,
+    operation: { chains }
+  } = poll
   const { operation, barrier } = command
   const { responder } = write
   const isAlone = chains.length === 1
   replica.intentWaits.onWrite()
   const bytes = write.bytes.subarray(0, operationBytes(operation))
-  const reply = replica.writes.refusalOf({ command, bytes }, true)
+  const reply =
+    replica.writes.refusalOf({ command, bytes }) ??
+    (operation.type === 'prepare-round' ? replica.intentWaits.rejectionOf(work) : undefined)
   if (reply?.code === 'not_leader' || (reply && isAlone && chains[0]?.members.length === 1)) {
     responder.respond(reply)
     return STOPPED
   }
   if (reply !== undefined)
     return !isAlone ? 'blocked' : reply.code === 'overloaded' ? reply.code : 'ended'
-  const obstacle = obstacleOf(replica, { operation, work, barrier, isOfRound: true })
+  const obstacle = obstacleOf(replica, { operation, work, barrier })
   if (obstacle?.type === 'pessimistic-lock') {
     probe('replication: a pessimistic lock stops a member of a round')
     // A repetition is of no use if the lock's holder will write a key that the member has read.
@@ -108,7 +135,7 @@ function refusalOf(
     return isFutile || replica.intentWaits.isStarving(member) ? 'guarded' : 'blocked'
   }
   if (obstacle === undefined) return undefined
-  if (!waitsFor(obstacle, replica, command, write)) {
+  if (!waitsFor(obstacle, replica, command, poll)) {
     if (obstacle.type === 'chunks') return 'blocked'
     const { transactions } = replica.state
     const meetsReaders =
@@ -125,15 +152,17 @@ function waitsFor(
   obstacle: Obstacle,
   replica: WrittenReplica,
   chain: TransactionId,
-  { command, responder }: Write
+  { write, operation }: Poll
 ): boolean {
   if (obstacle.type === 'backup') return true
-  if (!mayWait(command.operation as Voting)) return false
+  if (!mayWait(operation)) return false
   if (obstacle.type !== 'intent') return obstacle.type === 'chunks'
   const { ref } = obstacle
   const { intentWaits } = replica
   return (
-    outranks(chain, ref) && intentWaits.isYoungChain(ref) && !intentWaits.canFollow(ref, responder)
+    outranks(chain, ref) &&
+    intentWaits.isYoungChain(ref) &&
+    !intentWaits.canFollow(ref, write.responder)
   )
 }
 
@@ -148,12 +177,12 @@ const rankOf = (id: TransactionId): number => Math.imul(originOf(id), 0x9e37_79b
 /** Adds the refusals, and expiry times, which hold only for the entry that is proposed now. */
 function rewritten(
   { log }: WrittenReplica,
-  write: Write,
+  { write, operation }: Poll,
   refusals: ReadonlyMap<Member, AbortReason>
 ): Write {
   const timed = (part: Part): Part =>
     part.priority ? { ...part, expiryTime: log.get(part.group)?.expiryHolds.timeFor(part) } : part
-  const chains = (write.command.operation as Voting).chains.map(
+  const chains = operation.chains.map(
     ({ seq, members }): Chain => ({
       seq,
       members: members.map((member) => ({
@@ -163,7 +192,7 @@ function rewritten(
       }))
     })
   )
-  const command = { ...write.command, operation: { ...write.command.operation, chains } } as Command
+  const command = { ...write.command, operation: withChains(operation, chains) }
   return { ...write, command, bytes: encodeCommand(command) }
 }
 

@@ -23,7 +23,7 @@ const IGNORED_BYTES_MAX = 1024
 
 /** The size of the stored values that the operation copies into intents. */
 export function touchedBytes(replica: WrittenPartition, operation: Operation): number {
-  if (operation.type !== 'prepare' && operation.type !== 'create') return 0
+  if (operation.type !== 'prepare-round') return 0
   let bytes = 0
   for (const { type, key } of partsOf(operation)[0]?.writes ?? []) {
     if (type === 'touch') bytes += storedBytes(replica, key)

@@ -62,11 +62,11 @@ function entriesOf(operation: Operation): readonly LockEntryId[] {
 
 /**
  * Whether a check changes its lock, and so needs to be its owner's: a lease uses up one of the
- * grant's keys, and a commit releases its pessimistic locks. A plain fence only reads the lock, so
- * a backend may hand its own token to a visitor.
+ * grant's keys. A plain fence only reads the lock, so a backend may hand its own token to a
+ * visitor.
  */
 const changesLock = (check: WorkCheck): check is LockCheck =>
-  check.type === 'lock' && (check.isInternal || check.leasedKey !== undefined)
+  check.type === 'lock' && check.leasedKey !== undefined
 
 /**
  * Numbers are never reused, so an entry never changes its owner, and one that has ended never

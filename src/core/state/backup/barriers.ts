@@ -11,6 +11,7 @@ import { partsOf } from '../../../base/protocol/operations.ts'
 import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
 import { prefixOfSection } from '../../../base/protocol/redis/databases.ts'
 import type { Result } from '../../../base/protocol/result.ts'
+import { isRetired } from '../../../base/protocol/retired-steps.ts'
 import { isRoundStep } from '../../../base/protocol/round-steps.ts'
 import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
 import {
@@ -177,7 +178,7 @@ export class Barriers {
  */
 export function waitsAtBarrier(operation: Operation): boolean {
   const isBatch = operation.type === 'store-batch' || operation.type === 'store-chunks'
-  return !isBatch && !('work' in operation) && !isRoundStep(operation)
+  return !isBatch && !isRetired(operation) && !isRoundStep(operation)
 }
 
 const stopped = (operation: Operation): Result | 'waits' =>

@@ -8,11 +8,15 @@ import type { HistoryOperation } from '../../../base/protocol/history-operation.
 import type { EvictSessions } from '../../../base/protocol/internal-operations.ts'
 import type { LogOperation } from '../../../base/protocol/log-change.ts'
 import type { EvaluationOperation } from '../../../base/protocol/redis/operations.ts'
+import type { RetiredStep } from '../../../base/protocol/retired-steps.ts'
 import type { RoundStep } from '../../../base/protocol/round-steps.ts'
 import type { TransactionOperation } from '../../../base/protocol/transaction.ts'
 import type { ExpiryOperation } from './partition-commands.ts'
 
-export type DecisionOperation = Extract<TransactionOperation, { readonly type: DecisionType }>
+export type DecisionOperation = Extract<
+  TransactionOperation | RetiredStep,
+  { readonly type: DecisionType }
+>
 
 export type SessionEnd = CloseSession | EvictSessions
 

@@ -32,7 +32,6 @@ import type { Sessions } from '../sessions/sessions.ts'
 import {
   type Aborted,
   aborted,
-  BLOCKED,
   dryRun,
   type Evaluation,
   revisionIn,
@@ -76,7 +75,6 @@ const PENDING: Result = { type: 'pending' }
 const RECORDS_MAX = 10_000
 const PARTS_MAX = 10_000
 const LEASE_FULL = { type: 'aborted', why: 'lease_full' } as const
-const OVERLOADED: Result = { type: 'aborted', why: 'overloaded' }
 const SESSIONS_FULL: Result = {
   type: 'refused',
   reason: 'overloaded: the table of sessions is full'
@@ -137,11 +135,16 @@ export class Transactions {
     this.#beginMember = deps.beginMember
   }
 
+  /** Only for core/state/retired. */
+  get tables() {
+    return { records: this.#records, idempotent: this.#idempotent, sessions: this.#sessions }
+  }
+
   get counts(): { readonly parts: number; readonly records: number } {
     return { parts: this.#prepared.count, records: this.#records.count }
   }
 
-  /** Whether there is any prepared transaction or pessimistic lock that could block a write. */
+  /** Whether there is any prepared transaction or logged lock that could block a write. */
   get holdsAny(): boolean {
     return this.#prepared.count > 0 || this.#locks.hasLoggedLocks
   }
@@ -198,7 +201,7 @@ export class Transactions {
     return { part: intent.part, next: this.#keys.unlessFlushed(key, intent.next) }
   }
 
-  /** The transaction or pessimistic lock that blocks writes to `key`. */
+  /** The transaction or logged lock that blocks writes to `key`. */
   blockerOf(key: Uint8Array): Blocker | undefined {
     return this.#prepared.blockerOf(key, 'write')?.ref ?? this.#locks.loggedLockOn(key)
   }
@@ -261,64 +264,6 @@ export class Transactions {
     this.#idempotent.commitOnePhase({ session: id.session, seq: id.seq }, idempotent, votes)
   }
 
-  /** Creates the pending record and prepares the anchor's part. */
-  create(
-    id: TransactionId,
-    { work, others, idempotent }: LocalWork & { readonly others: readonly GroupId[] },
-    at: { readonly term: number; readonly knownApplied: number; readonly context: CommandContext }
-  ): Result {
-    const known = this.#records.get(id)
-    if (known !== undefined) {
-      const isSameCoordinator = known.state === 'pending' && known.term === at.term
-      const part = this.#prepared.get(id)
-      probe('state: a transaction is created twice')
-      return isSameCoordinator && part !== undefined
-        ? { type: 'prepared', vote: part.vote }
-        : this.#decision(id)
-    }
-    if (this.isFull('records')) return OVERLOADED
-    const before = idempotent === undefined ? undefined : this.claim(idempotent, at.context)
-    if (before !== undefined) return 'by' in before ? BLOCKED : before
-    const { session, seq } = id
-    const ref = { session, seq, anchor: this.#group, knownApplied: at.knownApplied }
-    const result = this.#preparePart(ref, work, at.context)
-    if (result.type !== 'prepared') return result
-    const { term, context } = at
-    this.#sessions.pin(id.session)
-    const record = {
-      id: { session, seq },
-      term,
-      others,
-      time: context.time
-    } as const
-    const idempotency =
-      idempotent === undefined ? {} : { idempotent: this.#idempotent.begin(record.id, idempotent) }
-    this.#records.set({ ...record, ...idempotency, state: 'pending' })
-    return result
-  }
-
-  /**
-   * Commits the transaction if the anchor's part can run now. All other participants must already
-   * be prepared.
-   */
-  decide(
-    id: TransactionId,
-    { work, votes }: { readonly work: Work; readonly votes: readonly Vote[] },
-    term: number,
-    context: CommandContext
-  ): Result {
-    if (this.#records.get(id) !== undefined) return this.#decision(id)
-    if (this.isFull('records')) return OVERLOADED
-    const own = this.transact(id, { work }, context)
-    if ('by' in own) return BLOCKED
-    if (own.type !== 'transacted') return own
-    const others = votes.map(({ group }) => group)
-    this.#sessions.pin(id.session)
-    const stamp = this.#stamps.applied
-    this.#records.set({ id, term, others, time: context.time, state: 'committed', stamp })
-    return { type: 'transacted', votes: own.votes.concat(votes) }
-  }
-
   /** Stores the record of a round, which lists those of its committed chains that have intents. */
   recordRound(id: TransactionId, chains: readonly RecordedChain[], time: number): void {
     this.#sessions.pin(id.session)
@@ -335,16 +280,9 @@ export class Transactions {
     { why, idempotent }: Pick<LocalWork, 'idempotent'> & { readonly why: AbortReason },
     context: CommandPosition
   ): Result {
-    if (this.#records.get(id) !== undefined) return this.#decision(id)
+    if (this.#records.get(id) !== undefined) return this.decision(id)
     const before = idempotent && this.claim(idempotent, context)
     return before === undefined || 'by' in before ? { type: 'aborted', why } : before
-  }
-
-  prepare(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
-    const part = this.#prepared.get(ref)
-    if (part === undefined) return this.#preparePart(ref, work, context)
-    probe('state: a part is prepared twice')
-    return { type: 'prepared', vote: part.vote }
   }
 
   /** Whether the partition can store no further prepared part, or no further record. */
@@ -367,29 +305,6 @@ export class Transactions {
     return vote
   }
 
-  /**
-   * Commits the transaction and stores the result for the client. Changes nothing unless the
-   * transaction's record is pending and was created in `term`.
-   */
-  commit(
-    id: TransactionId,
-    { term, votes }: { readonly term: number; readonly votes: readonly Vote[] },
-    context: CommandPosition
-  ): Result {
-    const record = this.#records.get(id)
-    const part = this.#prepared.get(id)
-    if (record?.state !== 'pending' || record.term !== term || part === undefined) {
-      probe('state: a commit comes after the decision')
-      return this.#decision(id)
-    }
-    this.#records.set({ ...record, state: 'committed', stamp: this.#stamps.applied })
-    this.#resolvePart(part, COMMITTED, context)
-    const result = { type: 'transacted', votes: [part.vote, ...votes] } as const
-    this.#idempotent.commit(record, result.votes)
-    this.#sessions.storeDecision(id, result, context)
-    return result
-  }
-
   /** Aborts a pending or unknown transaction. Otherwise returns the existing decision. */
   abort(
     id: TransactionId,
@@ -407,11 +322,11 @@ export class Transactions {
     }
     // A participant that resolves its own part needs the stamp, which only the record has.
     if (record?.stamp) return { ...COMMITTED, stamp: record.stamp }
-    const decision = this.#decision(id)
+    const decision = this.decision(id)
     // Do not record the abort of a transaction that may have committed.
     if (decision !== GONE || this.mayHaveForgotten(id, { knownApplied, index: context.index }))
       return decision
-    // Store the abort although the transaction is unknown, so that a delayed `create` does not run.
+    // Store the abort although the transaction is unknown, so that a delayed DECIDE does not commit it.
     probe('state: a transaction is aborted before it is known')
     return this.#sessions.storeDecision(id, { type: 'aborted', why }, context)
       ? ABORTED
@@ -473,7 +388,7 @@ export class Transactions {
 
   /** The transaction's status. Meaningful only at its anchor. */
   outcome(id: TransactionId): Result {
-    const decision = this.#decision(id)
+    const decision = this.decision(id)
     if (decision.type === 'transacted') return COMMITTED
     return decision.type === 'aborted' || decision.type === 'not-run' ? ABORTED : decision
   }
@@ -484,7 +399,7 @@ export class Transactions {
     at: { readonly knownApplied: number; readonly index: number }
   ): boolean {
     // A decided chain has no result of its own, and its record is deleted soon.
-    if (this.#decision(roundOf(id)).type === 'voted') return true
+    if (this.decision(roundOf(id)).type === 'voted') return true
     return this.#sessions.isAcknowledged(id) || this.#sessions.mayBeEvicted(id, at)
   }
 
@@ -504,23 +419,12 @@ export class Transactions {
    * Returns the transaction's status. Prefers the session's stored result to the transaction
    * record, because the result also has the votes or the abort reason.
    */
-  #decision(id: TransactionId): Result {
+  decision(id: TransactionId): Result {
     const stored = this.#sessions.find(id.session)?.results.get(id.seq)
     // Every later attempt gets a stored refusal too, so the participants must learn it as an abort.
     if (stored !== undefined) return stored.type === 'refused' ? ABORTED : stored
     const record = this.#records.get(id)
     return record === undefined ? GONE : decisionOf(record)
-  }
-
-  #preparePart(ref: AnchoredTransaction, work: Work, context: CommandContext): Result {
-    if (this.hasRounds) return aborted('ended')
-    const evaluation = this.evaluate(work, context)
-    if (evaluation === UNDECIDABLE) this.loseWrites(work, context)
-    if ('why' in evaluation) return evaluation
-    if ('by' in evaluation) return BLOCKED
-    if (this.isFull('parts')) return OVERLOADED
-    this.#sessions.pin(ref.session)
-    return { type: 'prepared', vote: this.hold(ref, work, evaluation, context) }
   }
 
   #resolvePart(part: PreparedPart, decision: Decision, context: CommandPosition): void {
@@ -652,14 +556,14 @@ const isKeyCheck = (check: WorkCheck): check is KeyCheck =>
   check.type !== 'lock' && check.type !== 'range'
 export const isLockCheck = (check: WorkCheck): check is LockCheck => check.type === 'lock'
 
-/** The pessimistic locks that the transaction still holds. Losing one does not cause an abort. */
+/** The logged locks that the transaction still holds. Losing one does not cause an abort. */
 function heldLoggedLocks(locks: Locks, { checks }: Work): readonly LockCheck[] {
   if (!locks.hasLoggedLocks) return NONE
   return checks.filter(isLockCheck).filter((one) => one.isInternal && locks.isHeld(one, one.token))
 }
 
 /**
- * Whether another transaction has a pessimistic lock on the work's keys. Always false for work with
+ * Whether another transaction has a logged lock on the work's keys. Always false for work with
  * a priority, because the leader has already decided its turn.
  */
 function meetsLoggedLock(

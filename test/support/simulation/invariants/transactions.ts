@@ -1,5 +1,10 @@
 import type { BackupOperation, Restore } from '../../../../src/base/protocol/backup/operation.ts'
-import { type Command, decodeCommand, sessionOf } from '../../../../src/base/protocol/command.ts'
+import {
+  type Command,
+  decodeCommand,
+  type Operation,
+  sessionOf
+} from '../../../../src/base/protocol/command.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
 import { isDataOperation } from '../../../../src/base/protocol/key-operation.ts'
@@ -19,7 +24,6 @@ import {
   type Part as GroupWork,
   keysOfWork,
   type TransactionId,
-  type TransactionOperation,
   type Work
 } from '../../../../src/base/protocol/transaction.ts'
 import type { Entry } from '../../../../src/core/raft/types.ts'
@@ -114,7 +118,7 @@ export interface Commit {
   readonly changes: readonly KeyChange[]
 }
 
-type Of<Type extends TransactionOperation['type']> = Extract<TransactionOperation, { type: Type }>
+type Of<Type extends Operation['type']> = Extract<Operation, { type: Type }>
 
 /**
  * Checks two-phase commit (docs/contributing/internals.md) on the first replica that executes each
@@ -255,6 +259,7 @@ export class TransactionInvariants {
         return this.#onFlush(step, operation)
       case 'transact':
         return this.#onTransact(step, operation)
+      // The next four come from the previous release, in a cluster of version 6.
       case 'create':
         return this.#onCreate(step, operation)
       case 'prepare':

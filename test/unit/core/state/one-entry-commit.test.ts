@@ -6,7 +6,7 @@ import {
   add,
   ended,
   exists,
-  prepare,
+  OLD,
   put,
   workOf
 } from '../../../support/state/partition-fixture.ts'
@@ -32,7 +32,7 @@ test('all parts apply once, despite a retry and a late PREPARE', () => {
   expect(fixture.indexes).toEqual([1, 2, 2])
   fixture.log = fixture.restarted()
   expect(fixture.run(2, 1, transact(ADD))).toEqual(result)
-  expect(fixture.run(3, 1, prepare(ADD))).toEqual(ended(true))
+  expect(fixture.run(3, 1, OLD.prepare(ADD))).toEqual(ended(true))
   expect(valuesOf(fixture)).toEqual(['1', '1'])
 })
 
@@ -48,14 +48,14 @@ test.each([
 
 test('a key that another transaction holds aborts the whole', () => {
   const fixture = new LogFixture(1, 2, 3)
-  fixture.run(3, 1, prepare(ADD))
+  fixture.run(3, 1, OLD.prepare(ADD))
   expect(fixture.run(2, 2, transact(ADD))).toEqual(aborted('blocked'))
   expect(valuesOf(fixture)).toEqual([undefined, undefined])
 })
 
 test('an attempt that has prepared, or a partition of another log, needs two phases', () => {
   const fixture = new LogFixture(1, 2, 3)
-  fixture.run(3, 1, prepare(ADD))
+  fixture.run(3, 1, OLD.prepare(ADD))
   expect(fixture.run(2, 1, transact(ADD))).toEqual(SKIPPED)
   expect(fixture.run(2, 2, transact(ADD, 4))).toEqual(SKIPPED)
   expect(valuesOf(fixture)).toEqual([undefined, undefined])

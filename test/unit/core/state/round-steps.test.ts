@@ -8,11 +8,10 @@ import {
   ABORT,
   aborted,
   add,
-  create,
   drop,
   ended,
   exists,
-  prepare,
+  OLD,
   put,
   revision,
   workOf
@@ -111,7 +110,7 @@ test('a partition that a round has reached refuses the PREPARE of version 6', ()
   participant.prepare(1, [in2(1, [add('n')])])
   participant.resolve(1, [2, 1, true])
   coordinator.decide(1, [member(1, [part(1, [add('m')]), part(2, [add('n')])])])
-  const late = prepare(workOf([add('n')]))
+  const late = OLD.prepare(workOf([add('n')]))
   for (const log of [participant, coordinator]) {
     log.restart()
     expect(log.run(2, 1, late, OF_CLIENT)).toEqual(aborted('ended'))
@@ -226,7 +225,7 @@ test('a chain whose record is deleted is never reported as aborted', () => {
 
 test('DECIDE waits for a pending attempt of version 6', () => {
   const log = new RoundFixture(1)
-  log.run(1, 1, create(workOf([], [exists('other', false)])), OF_CLIENT)
+  log.run(1, 1, OLD.create(workOf([], [exists('other', false)])), OF_CLIENT)
   expect(log.decide(1, [counting(1)])).toEqual(['blocked'])
 })
 

@@ -7,11 +7,7 @@ import {
   type Operation
 } from '../../../../src/base/protocol/command.ts'
 import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import type {
-  Check,
-  TransactionOperation,
-  Work
-} from '../../../../src/base/protocol/transaction.ts'
+import type { Check, Work } from '../../../../src/base/protocol/transaction.ts'
 import { encodeBody } from '../../../../src/core/state/log/log-entry.ts'
 import { IntegrityCheck } from '../../../../src/core/state/saved-state/integrity-check.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/saved-state/meta.ts'
@@ -41,8 +37,7 @@ const KEYS = ['a', 'b', 'c'].map(utf8)
 
 /** The transaction is chosen when the step runs. */
 type Decision =
-  | Extract<TransactionOperation, { type: 'commit' | 'abort' | 'resolve' }>
-  | { readonly type: 'forget' }
+  Extract<Operation, { type: 'commit' | 'abort' | 'resolve' }> | { readonly type: 'forget' }
 
 type Step =
   | { readonly do: 'send'; readonly client: number; readonly operation: Operation }

@@ -1,14 +1,9 @@
 import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import {
-  decodeCommand,
-  encodeCommand,
-  type Operation
-} from '../../../../../src/base/protocol/command.ts'
+import { decodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
 import { LOCK_ENTRY_ID, LOCK_NAME, LOCK_VIEW } from '../../../../../src/base/protocol/lock.ts'
 import { RESULT } from '../../../../../src/base/protocol/result.ts'
 import { LockWaits } from '../../../../../src/core/replication/locks/lock-waits.ts'
-import { HeldRequests } from '../../../../../src/core/replication/partition/held-requests.ts'
 import {
   ok,
   type ReplyContent,
@@ -16,7 +11,7 @@ import {
   rejected
 } from '../../../../../src/core/replication/replies.ts'
 import { GroupClock } from '../../../../../src/core/replication/time/group-clock.ts'
-import { A, PartitionFixture } from '../../../../support/state/partition-fixture.ts'
+import { PartitionFixture } from '../../../../support/state/partition-fixture.ts'
 
 // A leader expires only entries that are not renewed, and reports a grant once it is applied.
 
@@ -37,7 +32,6 @@ class Fixture {
   readonly proposed: Operation[] = []
   readonly log: string[] = []
   readonly counts = { lockGrants: 0, lockExpirations: 0 }
-  readonly held = new HeldRequests(1, () => this.now)
   readonly waits: LockWaits
   #seq = 0
 
@@ -48,7 +42,6 @@ class Fixture {
     this.waits = new LockWaits(
       {
         group: 1,
-        held: this.held,
         clock: new GroupClock(clock, trusted, START),
         get state() {
           return self.site.machine
@@ -100,7 +93,6 @@ class Fixture {
   advance(ms: number): void {
     for (let left = ms; left > 0; left -= 100) {
       this.now += 100
-      this.held.dropExpired()
       this.waits.tick()
     }
   }
@@ -292,49 +284,6 @@ test('a malformed lock request is rejected', () => {
   fixture.waits.view(Uint8Array.of(7), responder)
   fixture.waits.awaitGrant(Uint8Array.of(0, 1, 107), responder)
   expect(replies).toEqual(['invalid_argument', 'invalid_argument'])
-})
-
-test('a blocked write runs between two lock holders or after the last', () => {
-  const fixture = new Fixture()
-  const options = { shared: false, wait: true, ttlMs: TTL, owner: '' }
-  const isInternal = { ...LOCK, isInternal: true }
-  const tokenOf = (): number =>
-    fixture.site.machine.locks.view(isInternal, 0, () => 0).held?.token ?? 0
-  const write = (name: string) => {
-    const operation = { type: 'put', key: LOCK.key, value: utf8(name) } as const
-    return encodeCommand({ session: A, seq: 0, ackedUpTo: 0, knownApplied: 0, operation })
-  }
-  fixture.run({ type: 'acquire', ...isInternal, ...options })
-  fixture.run({ type: 'acquire', ...isInternal, ...options })
-  const responder = (name: string, until: number): Responder => ({
-    respond: ({ code }) => void fixture.log.push(`${name} gets ${code}`),
-    isExpired: (now) => now >= until
-  })
-  const wait = (name: string, until: number): void => {
-    fixture.waits.waitForUnlock(LOCK.key, {
-      bytes: write(name),
-      command: decodeCommand(write(name)),
-      responder: responder(name, until),
-      submit: ({ command }) => void fixture.run(command.operation)
-    })
-  }
-  wait('first', 9_000)
-  const release = { type: 'release', ...isInternal, token: tokenOf() } as const
-  const unblockedBy = (operation: Operation): unknown => {
-    const numbers = { session: A, seq: 0, ackedUpTo: 0, knownApplied: 0 }
-    return fixture.waits.takeUnblocked({ ...numbers, operation }).map(({ bytes }) => bytes)
-  }
-  expect(unblockedBy({ ...release, isInternal: false })).toEqual([])
-  expect(unblockedBy(release)).toEqual([write('first')])
-  expect(fixture.waits.count).toBe(0)
-  fixture.run(release)
-  wait('short', 200)
-  wait('long', 9_000)
-  fixture.advance(200)
-  expect([fixture.site.text('k'), fixture.waits.count]).toEqual([undefined, 1])
-  // The second holder never renews its lock.
-  fixture.advance(TTL)
-  expect([fixture.site.text('k'), fixture.waits.count]).toEqual(['long', 0])
 })
 
 test('time in which the leader rejects renewals, as during a merge, does not count', () => {

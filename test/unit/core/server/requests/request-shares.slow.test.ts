@@ -145,7 +145,17 @@ test('the polls of a visitor count until they end', () => {
 
 test('the writes of one visitor that wait for a lock leave room for those of others', () => {
   const tables = new Tables()
-  tables.send('', tables.command({ ...acquire(0), isInternal: true }))
+  const set = {
+    priority: { time: 0, id: 1 },
+    number: 0,
+    shared: [utf8('0')],
+    exclusive: [],
+    spans: []
+  }
+  tables.send('', {
+    kind: 'lock-set',
+    body: PESSIMISTIC_LOCK_REQUEST.encode({ type: 'acquire', ...set })
+  })
   const put = () => tables.command({ type: 'put', key: utf8('0'), value: new Uint8Array(15_000) })
   expect([tables.admitted('ada/1', 150, put), tables.admitted('ada/2', 1, put)]).toEqual([131, 1])
 })

@@ -11,9 +11,8 @@ import type { Pass } from '../../../../../src/core/state/redis/databases.ts'
 import type { StateMachine } from '../../../../../src/core/state/state-machine.ts'
 import {
   ABORT,
-  COMMIT,
-  create,
   drop,
+  OLD,
   PartitionFixture,
   prepare,
   put,
@@ -108,8 +107,8 @@ test.each(['COMMIT', 'DECIDE'])('a late ABORT gets the stamp of the %s', (step) 
   const fixture = new Fixture()
   const work = workOf([put('a', '')])
   const votes = [{ group: 2, applied: 1, results: [] }]
-  if (step === 'COMMIT') fixture.at(1, create(work))
-  fixture.at(2, step === 'COMMIT' ? COMMIT : { type: 'decide', work, votes }, 1)
+  if (step === 'COMMIT') fixture.at(1, OLD.create(work))
+  fixture.at(2, step === 'COMMIT' ? OLD.commit : { type: 'decide', work, votes }, 1)
   expect(fixture.at(3, ABORT, 1)).toEqual({ type: 'ended', committed: true, stamp: 2_000 })
   expect(fixture.changes).toEqual(['put a 2000'])
 })

@@ -9,8 +9,8 @@ import {
   aborted,
   add,
   B,
-  COMMIT,
   forget,
+  OLD,
   PartitionFixture,
   put,
   workOf
@@ -42,7 +42,7 @@ const transact = (partition: PartitionFixture, work: Work, more = {}): Operation
 }
 const counted = (value: number, revision: number) => ({ type: 'counted', value, revision })
 const OTHERS = { group: 2, applied: 9, results: [{ type: 'written', revision: 4 }] } as const
-const commit = { ...COMMIT, votes: [OTHERS] }
+const commit = { ...OLD.commit, votes: [OTHERS] }
 /** The part of an anchor that stores only the idempotency key. */
 const NO_WORK = workOf([])
 
@@ -119,7 +119,7 @@ describe('one-phase commit', () => {
   })
 })
 
-describe('two-phase commit', () => {
+describe('the CREATE and COMMIT of an old log', () => {
   test('a retry is blocked until the commit, then gets all votes', () => {
     const fixture = new PartitionFixture()
     expect(fixture.result(1, create(fixture, workOf([add('n')])))).toMatchObject({

@@ -7,9 +7,9 @@ import { loadParts } from '../../../../../src/core/state/two-phase-commit/intent
 import { TransactionRecords } from '../../../../../src/core/state/two-phase-commit/transaction-records.ts'
 import {
   add,
-  create,
   drop,
   exists,
+  OLD,
   PartitionFixture,
   prepare,
   put,
@@ -56,8 +56,8 @@ test('a stored part keeps the time as of which its keys expire', () => {
 
 test('missing and orphaned holds are detected', () => {
   const fixture = new PartitionFixture()
-  fixture.run(1, prepare(workOf([add('a'), drop('b')], [exists('c', false)])))
-  fixture.run(2, create(workOf([add('d')])))
+  fixture.run(1, OLD.create(workOf([add('d')])))
+  fixture.run(2, prepare(workOf([add('a'), drop('b')], [exists('c', false)])))
   fixture.machine.prepareFlush()
   const rows = [...fixture.table.records.values()].filter(
     ([key]) => key[0] === TRANSACTION_PREFIX[0]
