@@ -256,14 +256,13 @@ describe.each(Object.entries(OBSTACLES))('%s', (name, raise) => {
   })
 })
 
-test('a write that meets a logged lock of an old release is repeated until that has ended', () => {
+test('a write that meets a logged lock of an old release is refused until that has ended', () => {
   const fixture = new Fixture()
   const token = fixture.lock(KEY)
   const put = { kind: 'mutate', operation: putOf(KEY) } as const
-  expect(fixture.call(put)).toBe('waits')
+  expect(fixture.call(put)).toBe('a transaction has locked the key')
   fixture.send({ type: 'release', key: KEY, isInternal: true, token })()
-  fixture.cluster.run(1_000)
-  expect(fixture.replica.state.read(KEY)?.value).toEqual(put.operation.value)
+  expect(fixture.call(put)).toBe('runs')
 })
 
 test('the lock of an idempotent HTTP request is no obstacle, and no transaction', () => {
