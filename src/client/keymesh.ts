@@ -11,7 +11,7 @@ import {
   invalid,
   UndecodableError
 } from '../base/protocol/errors.ts'
-import type { DataOperation } from '../base/protocol/key-operation.ts'
+import { type DataOperation, keepsTtl } from '../base/protocol/key-operation.ts'
 import { outOfBounds } from '../base/protocol/out-of-bounds.ts'
 import type { ReadRecord } from '../base/protocol/read.ts'
 import type { KeyResult } from '../base/protocol/result.ts'
@@ -257,9 +257,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       ...condition(checked),
       ...checkExpiry(options)
     } as const
-    const result = await this.#mutate(operation, checked)
-    if (result.type !== 'written') throw unexpectedReply(result.type)
-    return { revision: result.revision }
+    return writtenOf(await this.#mutate(operation, checked))
   }
 
   async delete(key: Key, options?: DeleteOptions): Promise<Deleted> {
@@ -290,10 +288,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const fullKey = this.#namespace.fullKey(key)
     const expiry = ttl === null ? {} : { ttlMs: checkTtl(ttl) }
     const operation = { type: 'touch', key: fullKey, ...condition(checked), ...expiry } as const
-    const result = await this.#mutate(operation, checked)
-    if (result.type === 'absent') throw errorOf(failure('not_found', CODES.not_found.advice))
-    if (result.type !== 'written') throw unexpectedReply(result.type)
-    return { revision: result.revision }
+    return writtenOf(await this.#mutate(operation, checked))
   }
 
   async batch<const O extends readonly Op<V>[]>(
@@ -506,11 +501,13 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const { lease, fence = lease, signal } = checked
     const limits = this.#limitsOf(checked)
     const writes = this.#writes
-    if (fence !== undefined) {
-      const check = lockCheck(this.#namespace, fence)
-      const change = { fence: lease ? leaseCheck(check, operation.key) : check, operation }
+    if (fence !== undefined || keepsTtl(operation)) {
+      const check = fence === undefined ? undefined : lockCheck(this.#namespace, fence)
+      const change = { fence: lease && check ? leaseCheck(check, operation.key) : check, operation }
       const start = (done: (outcome: FencedOutcome) => void): (() => void) =>
-        writes.transact(fencedTransaction(change), limits, (outcome) => done(asPlainWrite(outcome)))
+        writes.transact(fencedTransaction(change), limits, (outcome) =>
+          done(asPlainWrite(change, outcome))
+        )
       return this.#track(signal, start)
     }
     const start = (done: OnOutcome<'mutate'>): (() => void) =>
@@ -572,6 +569,12 @@ traceCalls(KeyMeshClient.prototype, {
 function onlyReadsKeys({ if: checks, steps, otherwise }: TransactionRequest): boolean {
   const isRead = [...steps, ...otherwise].every(({ type }) => type === 'get')
   return isRead && checks.every(({ type }) => type !== 'lock')
+}
+
+function writtenOf(result: KeyResult): Written {
+  if (result.type === 'absent') throw errorOf(failure('not_found', CODES.not_found.advice))
+  if (result.type !== 'written') throw unexpectedReply(result.type)
+  return { revision: result.revision }
 }
 
 function stepsOf(prepared: readonly ParsedStep[]): TransactionRequest['steps'] {

@@ -71,8 +71,8 @@ export interface ExpiryOptions {
   /** Milliseconds until the key expires. */
   ttl?: number | undefined
   /**
-   * Keeps the key's expiry time and its lease. A missing or expired key gets neither. Cannot be
-   * combined with `ttl` or `lease`. Needs cluster version 7.
+   * Keeps the key's expiry time and its lease. If the key is missing or has expired, the call
+   * fails with `not_found`. Cannot be combined with `ttl` or `lease`. Needs the permission `read`.
    */
   keepTtl?: boolean | undefined
 }

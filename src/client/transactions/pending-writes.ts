@@ -39,7 +39,7 @@ export class PendingWrites {
   put(key: Uint8Array, value: Uint8Array, expiry: PutExpiry): void {
     const before = expiry.keepTtl && this.#byName.get(nameOfKey(key))?.write
     if (before?.type === 'put') this.#replace({ ...before, value })
-    else this.#replace({ type: 'put', key, value, ...(before?.type !== 'delete' && expiry) })
+    else this.#replace({ type: 'put', key, value, ...expiry })
   }
 
   delete(key: Uint8Array): void {
@@ -117,15 +117,25 @@ export class PendingWrites {
     this.journal.push(pending.write.key)
   }
 
-  /** Drops the earlier steps of the key, except those that a bound or a kept TTL depends on. */
+  /** Drops the earlier steps of the key, except those that can fail or that `write` depends on. */
   #replace(write: Write): void {
     const name = nameOfKey(write.key)
     const steps = this.#byName.get(name)?.steps ?? []
-    const bounded = steps.findLastIndex((step) => step.type === 'increment' && hasBounds(step)) + 1
-    steps.length = Math.max(bounded, keepsTtl(write) && createdTtlOf(steps) !== undefined ? 1 : 0)
+    const last = steps.at(-1)
+    if (!keepsTtl(write)) steps.length = steps.findLastIndex(canFail) + 1
+    else if (last?.type === 'put') steps.pop()
+    // The first step may create the key, and give it its TTL.
+    else if (last?.type === 'increment')
+      steps.length = Math.max(1, steps.findLastIndex(canFail) + 1)
     steps.push(write)
     this.#set(name, { write, steps })
   }
+}
+
+/** An increment can cross its bounds, and a put with `keepTtl` can find its key absent. */
+function canFail(step: Write, i: number, steps: readonly Write[]): boolean {
+  if (step.type === 'increment') return hasBounds(step)
+  return keepsTtl(step) && (i === 0 || steps[i - 1]?.type === 'delete')
 }
 
 const createdTtlOf = ([first]: readonly Write[]): number | undefined =>

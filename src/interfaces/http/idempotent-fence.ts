@@ -31,8 +31,10 @@ export function writeFencedOnce(
   const { fence, operation } = change
   const transaction = fencedTransaction(change)
   const request = { transaction, idempotencyKey, digest: digestOfTransaction(transaction) }
-  if (operation.type !== 'touch')
-    return transactIdempotent(backend, request, options, (outcome) => done(fencedOutcome(outcome)))
+  if (operation.type !== 'touch' || fence === undefined)
+    return transactIdempotent(backend, request, options, (outcome) =>
+      done(fencedOutcome(change, outcome))
+    )
   const { type, key, ifRevision, ttlMs } = operation
   // The order of the fields is part of the stored digest.
   const lock = Buffer.from(fence.key).toString('base64')
@@ -41,7 +43,7 @@ export function writeFencedOnce(
   const inner = { ...request, idempotencyKey: withInnerKey(idempotencyKey) }
   const run: Change['run'] = (finish) =>
     transactIdempotent(backend, inner, options, (committed) => {
-      const outcome = asPlainWrite(committed)
+      const outcome = asPlainWrite(change, committed)
       finish(outcome.ok ? { ...outcome, body: outcome.result } : outcome)
     })
   return runSequence(runChange(backend, { idempotency, run }, options), (outcome) => {

@@ -27,6 +27,11 @@ test('puts over HTTP and from the command line keep a TTL', async () => {
   await expectKept('plain')
   await put('once', { 'idempotency-key': 'put' })
   await expectKept('once')
+  const plain = (key: string, name: string) =>
+    send(`PUT /v1/kv/${key}`, { body: 'once', headers: { 'idempotency-key': name } })
+  await plain('other', 'plain')
+  const reused = [await plain('k', 'put'), await put('once', { 'idempotency-key': 'plain' })]
+  expect(reused.map(({ status }) => status)).toEqual([422, 422])
 
   const body = JSON.stringify({ ops: [{ put: 'k', value: 'txn', keepTtl: true }, { get: 'k' }] })
   const transact = () => send('POST /v1/txn', { body, headers: { 'idempotency-key': 'txn' } })
@@ -39,6 +44,20 @@ test('puts over HTTP and from the command line keep a TTL', async () => {
   await expectKept('flag')
   await run(['txn'], 'put k line keep-ttl')
   await expectKept('line')
+
+  await send('DELETE /v1/kv/k')
+  const refused = [
+    await put('plain'),
+    await put('once', { 'idempotency-key': 'missing' }),
+    await send('POST /v1/txn', { body })
+  ]
+  for (const { status, text } of refused)
+    expect([status, text]).toEqual([404, expect.stringContaining('not_found')])
+  expect((await put('old', { 'if-match': '"1"' })).status).toBe(412)
+  expect((await run(['put', 'k', 'flag', '--keep-ttl'])).code).toBe(1)
+  expect((await run(['txn'], 'put k line keep-ttl')).code).toBe(1)
+  expect((await send('GET /v1/kv/k')).status).toBe(404)
+
   const both = await run(['put', 'k', 'both', '--keep-ttl', '--ttl', '1s'])
   expect([both.code, both.stderr]).toEqual([2, expect.stringContaining('cannot be combined')])
 })

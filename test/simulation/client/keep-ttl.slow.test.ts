@@ -50,22 +50,61 @@ test.each(LOG_COUNTS)('no kind of put moves a kept expiry time: %i logs', async 
   })
 })
 
-test('a key that is missing, has expired or has no TTL gets none', async () => {
-  await runProgram('none', ONE_NODE, async ({ clients: [kv], runtime }) => {
-    await kv.put('lasting', 0)
-    await kv.put('expired', 0, { ttl: 1 })
-    await runtime.sleep(2)
-    for (const key of ['expired', 'missing', 'lasting']) {
-      const { revision } = await kv.put(key, 1, KEEP)
-      const entry = await kv.getEntry(key)
-      expect([entry?.revision, entry?.expiresIn]).toEqual([revision, undefined])
+test('a key without a TTL gets none', async () => {
+  await runProgram('none', ONE_NODE, async ({ clients: [kv] }) => {
+    await kv.put(KEY, 0)
+    const { revision } = await kv.put(KEY, 1, KEEP)
+    const entry = await kv.getEntry(KEY)
+    expect([entry?.revision, entry?.expiresIn]).toEqual([revision, undefined])
+  })
+})
+
+test.each(LOG_COUNTS)('no kind of put creates a key with keepTtl: %i logs', async (logs) => {
+  await runProgram('absent', { ...ONE_NODE, logs }, async ({ clients: [kv], runtime }) => {
+    await using fence = await kv.lock(keyIn(2, 'lock'))
+    const writes = [
+      () => kv.put(KEY, 1, KEEP),
+      () => kv.put(KEY, 1, { ...KEEP, fence }),
+      () => kv.put(KEY, 1, { ...KEEP, ifRevision: 0 }),
+      () => kv.batch(KEEPING),
+      () => kv.txn({ ops: [{ get: KEY }, ...KEEPING] }),
+      () => kv.txn({ if: [{ key: KEY, exists: true }], ops: [], else: KEEPING }),
+      () => kv.transaction(async (tx) => tx.put(KEY, 1, KEEP)),
+      () => kv.transaction(async (tx) => tx.put(KEY, (await tx.get(KEY)) ?? 1, KEEP))
+    ]
+    for (const write of writes) {
+      await kv.put(KEY, 0, { ttl: 1 })
+      await runtime.sleep(2)
+      for (const _ of ['expired', 'swept'])
+        expect(await errorOf(write()), String(write)).toMatchObject({ code: 'not_found' })
+      expect(await kv.getMany([KEY, OTHER])).toEqual([undefined, undefined])
     }
+    const outdated = kv.put(KEY, 1, { ...KEEP, ifRevision: 1 })
+    expect(await errorOf(outdated)).toMatchObject({ code: 'conflict', revision: 0 })
+    const guarded = await kv.txn({ if: [{ key: KEY, exists: true }], ops: KEEPING })
+    expect(guarded.committed).toBe(false)
+  })
+})
+
+test('puts with keepTtl take effect in the order of their calls', async () => {
+  await runProgram('order', ONE_NODE, async ({ clients: [kv] }) => {
+    const outcomes = await Promise.allSettled([
+      kv.put(KEY, 0, KEEP),
+      kv.put(KEY, 1, { ttl: 60_000 }),
+      kv.put(KEY, 2, KEEP),
+      kv.delete(KEY),
+      kv.put(KEY, 3, KEEP),
+      kv.put(KEY, 4)
+    ])
+    const refused = outcomes.flatMap(({ status }, i) => (status === 'rejected' ? i : []))
+    expect([refused, await kv.get(KEY)]).toEqual([[0, 4], 4])
   })
 })
 
 test('a key that expires between the prepare and the commit stays expired', async () => {
   await runProgram('prepared', { ...ONE_NODE, logs: 4 }, async (program) => {
     const [kv] = program.clients
+    await kv.put(KEY, 0)
     await kv.batch(KEEPING)
     await kv.put(KEY, 0, { ttl: 300 })
     for (const { disk } of program.cluster.nodes) disk.syncDelayMs = 200
@@ -141,7 +180,9 @@ function buffer(tx: Tx, op: Op<number>): void {
 /** The value and TTL that a run returns, and those that it leaves. */
 async function outcomeOf(kv: KeyMesh, ttl: number | undefined, run: () => Promise<unknown>) {
   await (ttl === undefined ? kv.delete(KEY) : kv.put(KEY, 7, { ttl }))
-  const entries = [await run(), await kv.getEntry(KEY)] as { value: number; expiresIn?: number }[]
+  const [outcome] = await Promise.allSettled([run()])
+  if (outcome.status === 'rejected') return outcome.reason.code
+  const entries = [outcome.value, await kv.getEntry(KEY)] as { value: number; expiresIn?: number }[]
   return entries.map((entry) => [entry?.value, secondsOf(entry)])
 }
 

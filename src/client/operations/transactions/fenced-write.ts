@@ -8,9 +8,10 @@ import type { CallContext } from '../call-context.ts'
 import { FENCED, runTransaction } from './transaction.ts'
 import type { TransactionOutcome, TransactionRequest } from './transaction-steps.ts'
 
-/** A write to one key that is applied only while a lock is held. */
+/** A write to one key that needs the checks of a transaction. */
 export interface FencedChange {
-  readonly fence: LockCheck
+  /** The lock that must be held. Only a put with `keepTtl` may have none; see `checksOfKeptTtls`. */
+  readonly fence: LockCheck | undefined
   readonly operation: DataOperation
   /** Makes `fenced` report the key's revision, which has to be read for that. */
   readonly readsRevision?: boolean
@@ -37,13 +38,15 @@ export function writeFenced(
   done: (outcome: FencedOutcome) => void
 ): Cancel {
   const request = fencedTransaction(change)
-  return runTransaction(context, request, options, (outcome) => done(asPlainWrite(outcome)))
+  return runTransaction(context, request, options, (outcome) => done(asPlainWrite(change, outcome)))
 }
 
 /** Like `fencedOutcome`, but with the results that a write without a fence would have. */
-export function asPlainWrite(outcome: TransactionOutcome): FencedOutcome {
+export function asPlainWrite(change: FencedChange, outcome: TransactionOutcome): FencedOutcome {
   const result = outcome.ok ? undefined : RESULTS[outcome.failure.code]
-  return result ? { ok: true, result, groups: outcome.groups ?? [] } : fencedOutcome(outcome)
+  return result
+    ? { ok: true, result, groups: outcome.groups ?? [] }
+    : fencedOutcome(change, outcome)
 }
 
 /**
@@ -57,11 +60,12 @@ export function fencedTransaction(change: FencedChange): TransactionRequest {
   const condition: Check[] =
     ifRevision === undefined ? [] : [{ type: 'revision', key, revision: ifRevision }]
   const otherwise = readsRevision || condition.length > 0 ? [{ type: 'get', key } as const] : []
-  return { if: [fence, ...condition], steps: [step], otherwise, isFencedWrite: true }
+  const checks = fence === undefined ? condition : [fence, ...condition]
+  return { if: checks, steps: [step], otherwise, isFencedWrite: true }
 }
 
 /** Converts the outcome of a `fencedTransaction`. `fenced` takes precedence over `conflict`. */
-export function fencedOutcome(outcome: TransactionOutcome): FencedOutcome {
+export function fencedOutcome({ fence }: FencedChange, outcome: TransactionOutcome): FencedOutcome {
   if (!outcome.ok) return { ok: false, failure: outcome.failure }
   const {
     failed,
@@ -72,6 +76,6 @@ export function fencedOutcome(outcome: TransactionOutcome): FencedOutcome {
   if (result.type !== 'got') return { ok: true, result, groups }
   const revision = result.record?.revision ?? 0
   // Condition 0 checks that the lock is still held.
-  if (failed.includes(0)) return { ok: false, failure: { ...FENCED, revision }, groups }
+  if (fence && failed.includes(0)) return { ok: false, failure: { ...FENCED, revision }, groups }
   return { ok: true, result: { type: 'conflict', revision }, groups }
 }

@@ -39,7 +39,7 @@ export interface TransactionRequest {
   /** Requests with the same idempotency key are applied at most once. */
   readonly idempotency?: IdempotentRequest
   /**
-   * Set for a write of one key under a lock, which must behave like a plain write: it does not
+   * Set for a `FencedChange`, which must behave like a plain write: it does not
    * queue behind other transactions, and it reports a failed condition even if the key keeps
    * changing.
    */

@@ -29,8 +29,8 @@ export const keepTtl = {
   type: 'boolean',
   title: 'true or false',
   description:
-    'Keeps the expiry time and the lease of the key. A missing key gets neither. Not with `ttl` ' +
-    'or `lease`. Needs cluster version 7.'
+    'Keeps the expiry time and the lease of the key. A missing key gives `not_found`. Not ' +
+    'with `ttl` or `lease`.'
 } as const
 
 const safeInteger = {

@@ -141,7 +141,7 @@ export const API = {
     },
     body: { type: 'bytes', description: `The value: 0 to ${VALUE_BYTES_MAX} arbitrary bytes.` },
     responses: { 200: WRITE_RESPONSE },
-    errors: WRITE_ERRORS
+    errors: ['not_found', ...WRITE_ERRORS]
   },
   delete: {
     method: 'DELETE',
@@ -241,6 +241,7 @@ export const API = {
     body: TRANSACTION_BODY,
     responses: { 200: TRANSACTION_RESPONSE },
     errors: [
+      'not_found',
       'not_a_number',
       'out_of_bounds',
       'too_few_nodes',

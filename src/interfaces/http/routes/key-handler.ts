@@ -3,7 +3,7 @@ import type { Socket } from 'node:net'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock } from '../../../base/platform/system.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
-import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import { type DataOperation, keepsTtl } from '../../../base/protocol/key-operation.ts'
 import type { LockCheck } from '../../../base/protocol/transaction.ts'
 import type {
   FencedChange,
@@ -80,8 +80,8 @@ export function serveKey(request: KeyRequest, respond: Respond): Cancel {
   const { backend, operation: call, timeoutMs, trace, admitted, fence, idempotencyKey } = request
   if (call.kind === 'get') return serveGet(request, call, respond)
   const { operation } = call
-  if (fence !== undefined)
-    return serveFenced(request, { fence, operation, readsRevision: true }, respond)
+  if (fence !== undefined || keepsTtl(operation))
+    return serveFenced(request, { fence, operation, readsRevision: fence !== undefined }, respond)
   const finish = (outcome: CallOutcome<'mutate'>): void => {
     if (!outcome.ok) respond(failedResponse(request, outcome.failure))
     else
@@ -130,7 +130,7 @@ function serveFenced(request: KeyRequest, change: FencedChange, respond: Respond
     const token =
       session && encodeToken(stateAfter(session.state, outcome.groups ?? []), session.cluster)
     if (token !== undefined) response.headers['keymesh-session'] = token
-    respond(response)
+    respond(withTrace(request, response))
   }
   if (idempotencyKey === undefined) return backend.writeFenced(change, { timeoutMs, trace }, finish)
   return writeFencedOnce(backend, { ...change, idempotencyKey }, { timeoutMs, trace }, finish)

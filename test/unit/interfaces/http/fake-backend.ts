@@ -187,7 +187,7 @@ export class FakeBackend implements Backend {
     done: (outcome: FencedOutcome) => void
   ): () => void {
     this.timeouts.push(timeoutMs)
-    if (!this.locks.holds(fence)) {
+    if (fence && !this.locks.holds(fence)) {
       const revision = this.table.get(tableKey(operation.key))?.revision ?? 0
       done({ ok: false, failure: { ...FENCED, revision }, groups: this.groups })
     } else done({ ok: true, result: asKeyResult(this.#change(operation)), groups: this.groups })

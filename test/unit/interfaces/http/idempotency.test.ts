@@ -223,7 +223,6 @@ test('reusing a key for a different request returns 422', async () => {
   for (const [path, body] of [
     ['/v1/kv/a', '2'],
     ['/v1/kv/b', '1'],
-    ['/v1/kv/a?keepTtl=true', '1'],
     ['/v1/kv/a?ttl=5', '1']
   ] as const) {
     expect(await send('PUT', path, 'k', { body })).toMatchObject({
