@@ -18,7 +18,7 @@ export const TABLE_COMMANDS: readonly CliCommand[] = [
     name: 'table rows',
     args: [TABLE],
     summary: 'print the rows of a table',
-    description: 'Prints each row as a line of JSON, in the order of the primary key.',
+    description: 'Prints the rows of one moment as lines of JSON, ordered by primary key.',
     flags: [
       PREFIX,
       count('limit', 'N', 'print at most N rows'),

@@ -34,7 +34,7 @@ import {
   explainSqlError,
   SqliteCopy
 } from './sqlite-copy.ts'
-import { withStore } from './store.ts'
+import { requireOneMoment, withStore } from './store.ts'
 
 const PAST_COPY_NOTICE = 'SQL runs on a read-only local copy of the moment given with --at'
 
@@ -93,6 +93,7 @@ export async function copyTables(
   }
   let copy: SqliteCopy | undefined
   const load = async (view: View): Promise<Copied> => {
+    requireOneMoment(view)
     copy?.[Symbol.dispose]()
     copy = new SqliteCopy(query)
     const tables = Array.from(
@@ -105,12 +106,11 @@ export async function copyTables(
     )
     return { copy, statement: await copy.prepare(tables) }
   }
-  const use = async (copied: Copied, view: View): Promise<Copied> => {
+  const use = async (copied: Copied): Promise<Copied> => {
     // A table that exists before and after the moment was not partly dropped in it. A past
     // moment has its own catalogue, from which a table is removed before any of its rows.
     for (const [name, layout] of at === undefined ? layouts : [])
       if (isFence(await store.get(layout.versionKey(0), options))) throw tableDropped(name)
-    if (view.type === 'live') printMessage(`the copy does not show one moment: ${view.reason}`)
     return copied
   }
   const { prefix } = namespace.range({ prefix: at === undefined ? 'r/' : '' })

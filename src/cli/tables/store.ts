@@ -1,5 +1,7 @@
+import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { isClaimed } from '../../client/keys/claim-prefix.ts'
+import type { View } from '../../layers/moments/consistent-read.ts'
 import { checkSections, LAYOUT, PREFIX_DEFAULT, type Store } from '../../layers/tables/catalogue.ts'
 import { withClient } from '../connection.ts'
 import type { Invocation } from '../result.ts'
@@ -23,4 +25,10 @@ export function withStore<T>(
     await checkSections(store, prefix, options)
     return await work(store, { ...options, timeout: connection.timeoutMs })
   })
+}
+
+/** Plain scans could show a part of a transaction. */
+export function requireOneMoment(view: View): void {
+  if (view.type !== 'live') return
+  throw errorOf(failure('unavailable', `the rows cannot be read at one moment: ${view.reason}`))
 }

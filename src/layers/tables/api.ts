@@ -148,7 +148,7 @@ export interface TableTx<T extends TableTypes> {
   find(query?: Query<T['row']>): Promise<Page<T['row']>>
   count(filter?: Filter<T['row']>): Promise<number>
   insert(row: T['input']): Promise<T['row']>
-  /** If it rejects, the transaction keeps the rows before the one that failed. */
+  /** Adds all rows or none. */
   insertMany(rows: readonly T['input'][]): Promise<T['row'][]>
   deleteMany(filter: Deletion<T['row']>): Promise<number>
   upsert(row: T['input']): Promise<T['row']>
@@ -167,18 +167,22 @@ export interface Table<T extends TableTypes> {
     options?: ReadOptions
   ): Promise<T['row'] | undefined>
   /**
-   * Reads the matching rows. If no index fits, rejects with a message that names the one to add.
+   * Reads the matching rows as of one moment. If no index fits, rejects with a message that names
+   * the one to add.
    * @example
    * const { rows, next } = await db.orders.find({ where: { id: { gt: 5 } }, limit: 20 })
    */
   find(query?: Query<T['row']>, options?: CallOptions): Promise<Page<T['row']>>
   /**
-   * The number of matching rows. It reads only keys if the index and the primary key have all
+   * The number of matching rows at one moment. It reads only keys if the index and the primary key have all
    * columns of `where`. It reads the rows to look up whole keys or unique values, and to test a
    * column outside the key if some rows lack it or the table has `upgrade`.
    */
   count(filter?: Filter<T['row']>, options?: CallOptions): Promise<number>
-  /** Like `find`, but yields the rows one by one instead of collecting them. */
+  /**
+   * Yields the matching rows one by one, each as it is when the scan reaches it. Unlike `find`, it
+   * can miss or repeat a row whose indexed values change meanwhile.
+   */
   scan(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row']>
   /**
    * Yields all matching rows, and again whenever they have changed, until the loop is left.

@@ -1,5 +1,6 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
+import { hash64 } from '../../base/protocol/partitioning.ts'
 import { spanOfPrefix } from '../../base/protocol/scan.ts'
 import { chooseTags } from '../../base/protocol/tables/shards.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
@@ -31,6 +32,10 @@ export interface Descriptor {
   readonly columns: readonly string[]
   readonly indexes: readonly Index[]
   readonly nextIndexId: number
+  /** The definitions for which the rows have been completed; see `completionOf`. */
+  readonly completions?: readonly string[]
+  /** The indexed columns in which a completion has replaced a missing value. */
+  readonly filledColumns?: readonly string[]
 }
 
 export const PREFIX_DEFAULT = 'tables/'
@@ -100,6 +105,7 @@ export function isDescriptor(value: Uint8Array): boolean {
 /** The descriptor of a new table. It has no rows, so its indexes are ready. */
 export function initialDescriptor(table: string, definition: Definition): Descriptor {
   const { key, shardBy, shards = SHARDS_DEFAULT, columns, indexes } = definition
+  const completion = completionOf({ key, indexes: [] }, definition)
   return {
     version: 1,
     key,
@@ -107,8 +113,30 @@ export function initialDescriptor(table: string, definition: Definition): Descri
     tags: chooseTags(table, shards),
     columns,
     indexes: indexes.map((index, i) => ({ ...index, id: i + 1, state: 'ready' })),
-    nextIndexId: indexes.length + 1
+    nextIndexId: indexes.length + 1,
+    ...(completion && { completions: [completion] })
   }
+}
+
+type Indexes = Pick<Descriptor, 'key' | 'indexes'>
+
+/** Omits the primary key, which every row has. Includes the indexes that `definition` will add. */
+export function indexedColumnsOf({ key, indexes }: Indexes, definition?: Definition): string[] {
+  const all = [...indexes.filter(isMaintained), ...(definition?.indexes ?? [])]
+  return [...new Set(all.flatMap(({ on }) => on)).difference(new Set(key))].sort()
+}
+
+/**
+ * A hash of all that can make readers see another indexed value than the stored one. Undefined if
+ * nothing can.
+ */
+export function completionOf(stored: Indexes, definition: Definition): string | undefined {
+  const { upgrade, defaulted } = definition
+  const indexed = indexedColumnsOf(stored, definition)
+  const withDefault = indexed.filter((column) => defaulted.includes(column))
+  if ((upgrade ? indexed : withDefault).length === 0) return undefined
+  const text = JSON.stringify([withDefault, upgrade && [indexed, String(upgrade)]])
+  return hash64(utf8(text)).toString(36)
 }
 
 /** Adds the columns and indexes that `stored` lacks. Returns undefined if there are none. */

@@ -9,7 +9,7 @@ import type {
   TableOptions,
   UniqueValues
 } from './api.ts'
-import { isClosed, type JsonSchema, jsonSchemaOf } from './json-schema.ts'
+import { defaultedColumnsOf, isClosed, type JsonSchema, jsonSchemaOf } from './json-schema.ts'
 import { checkObject, describeCell, describeNames, isObject, type Row } from './row.ts'
 
 export interface IndexDefinition {
@@ -28,6 +28,8 @@ export interface Definition {
   readonly indexes: readonly IndexDefinition[]
   /** The columns that the schema declares; empty if the validator does not reveal them. */
   readonly columns: readonly string[]
+  /** The columns that have a default, as far as the validator reveals them. */
+  readonly defaulted: readonly string[]
   readonly jsonSchema: JsonSchema
   readonly upgrade: ((stored: Row) => unknown) | undefined
 }
@@ -72,7 +74,7 @@ export function defineTable<
   if (!shardBy.every((column) => key.includes(column))) {
     throw invalid(`shardBy ${describeNames(shardBy)} must be part of the key ${describeNames(key)}`)
   }
-  const jsonSchema = jsonSchemaOf(schema)
+  const jsonSchema = jsonSchemaOf(schema, 'output')
   const definition: Definition = {
     schema,
     key,
@@ -80,6 +82,7 @@ export function defineTable<
     shards: checkShards(options.shards),
     indexes: Object.entries(checkObject(indexes, 'indexes')).map(checkIndex),
     columns: Object.keys(jsonSchema.properties ?? {}),
+    defaulted: defaultedColumnsOf(jsonSchemaOf(schema, 'input'), jsonSchema),
     jsonSchema,
     upgrade: upgrade as Definition['upgrade']
   }

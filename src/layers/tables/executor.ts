@@ -2,14 +2,15 @@ import { compareBytes, concatBytes, equalBytes } from '../../base/protocol/bytes
 import { invalid } from '../../base/protocol/errors.ts'
 import type { Entry } from '../../client/api/key-api.ts'
 import { hasCode } from '../../client/calls/promises.ts'
-import { encodeTuple, encodeValue, ORDERED_TYPES, splitTuple } from '../../client/codecs/tuple.ts'
+import { encodeTuple, ORDERED_TYPES, splitTuple } from '../../client/codecs/tuple.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
-import type { Index } from './catalogue.ts'
 import { tupleOfKey } from './layout.ts'
+import { NULL_CELL, OutdatedRows } from './outdated-rows.ts'
 import { fixedValues, noPlanError, type Part, type Plan, rankPlans, wholeOf } from './planner.ts'
 import {
   admits,
   type CheckedQuery,
+  type Cursor,
   contains,
   fingerprintOf,
   formatCursor,
@@ -18,7 +19,7 @@ import {
   spanAfter
 } from './query.ts'
 import { BATCH_ROWS, inBatches, type QueryReader } from './reader.ts'
-import { cellOf, cellsOf, describeColumns, isSameValue, type Row } from './row.ts'
+import { cellsOf, describeColumns, type Row } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
 
@@ -29,6 +30,8 @@ export interface Source {
   readonly reader: QueryReader
   /** Whether the caller may have been granted only some rows and indexes. */
   readonly isRestricted?: boolean
+  /** All rows that may match, if they have been read already. */
+  readonly rows?: readonly StoredRow[]
 }
 
 export type StoredRow = Pick<Entry<Uint8Array>, 'keyBytes' | 'value' | 'revision'>
@@ -40,11 +43,13 @@ export interface Match {
   /** The row's store key as a string, for use as a Map key. */
   readonly name: string
   readonly revision: number
-  /** The row's encoded column values in the index that was read. */
+  /** The row's stored values, as the index that was read has them. */
   readonly tuple: Uint8Array
+  /** Whether readers see other values in those columns; see `OutdatedRows`. */
+  readonly isOutdated: boolean
   /**
-   * The row's sort key in the result. It differs from `tuple` if the index is not in the query's
-   * order.
+   * The row's sort key in the result. It differs from `tuple` if the row is outdated, or if the
+   * index is not in the query's order.
    */
   readonly position: Uint8Array
 }
@@ -60,7 +65,6 @@ interface Claim {
 const ROW_BYTES_USUAL = 16 * 1024
 /** As a limit, it makes a scan begin with large pages. */
 const UNLIMITED = 2 ** 40
-const NULL_CELL = encodeValue(null) as Uint8Array
 
 const isOpen = ({ span }: Pick<Part, 'span'>): boolean => compareBytes(span.start, span.end) < 0
 
@@ -104,9 +108,24 @@ export class Executor {
     return new Executor(source, query, best, source.isRestricted ? others : [])
   }
 
+  /** The same query with the same plan, for another source. */
+  over(source: Source): Executor {
+    return new Executor(source, this.#query, this.#plan, [...this.#fallbacks])
+  }
+
+  /** Continues the query behind one of its matches. */
+  after(match: Match): Executor {
+    const query = { ...this.#query, after: this.#cursorOf(match) }
+    return new Executor(this.#source, query, this.#plan, [])
+  }
+
+  get readsIndex(): boolean {
+    return this.#plan.index !== undefined
+  }
+
   /** Whether it looks up unique values, which may be in other partitions than their rows. */
   get readsClaims(): boolean {
-    return this.#plan.index !== undefined && this.#hasPoints
+    return this.readsIndex && this.#hasPoints
   }
 
   get #hasPoints(): boolean {
@@ -154,15 +173,49 @@ export class Executor {
   }
 
   async *#batches(count: number): AsyncGenerator<Match[]> {
-    const { point, span, isOrdered } = this.#plan
-    if (point !== undefined) yield* this.#lookUp([{ point, span, values: [] }])
-    else if (!isOrdered) yield await this.#sort(count)
-    else yield* this.#walk(count, this.#query.after?.position)
+    const { rows } = this.#source
+    if (rows !== undefined) yield rows.flatMap((row) => this.match(row) ?? []).sort(this.compare)
+    else if (this.#plan.isOrdered) yield* this.#inOrder(count, this.#query.after?.position)
+    else yield await this.#sort(count)
+  }
+
+  /**
+   * Yields the matches of the index, with each outdated row where it belongs. The walk meets most
+   * of those rows, but one that belongs near its start or its end may be stored beyond.
+   */
+  async *#inOrder(count: number, start?: Uint8Array): AsyncGenerator<Match[]> {
+    const { index, isOrdered } = this.#plan
+    if (index === undefined) return yield* this.#walk(count, start)
+    const outdated = new OutdatedRows(this.#source, index)
+    const names = new Set<string>()
+    const isNew = ({ name, isOutdated }: Match): boolean =>
+      !isOutdated || (!names.has(name) && !!names.add(name))
+    let due = (await this.#outdatedNear(outdated, start)).filter(isNew)
+    for await (const batch of this.#walk(count, start)) {
+      const last = batch.findLast(({ isOutdated }) => !isOutdated)
+      const near = last && isOrdered ? await this.#outdatedNear(outdated, last.position) : []
+      const all = [...due, ...[...batch, ...near].filter(isNew)].sort(this.compare)
+      due = all.splice(last ? all.indexOf(last) + 1 : 0)
+      yield all
+    }
+    yield due.sort(this.compare)
+  }
+
+  /** Without a position, searches beside the values that all matches have in common. */
+  async #outdatedNear(outdated: OutdatedRows, position?: Uint8Array): Promise<Match[]> {
+    const values = position ? splitTuple(position) : this.#plan.equal
+    const rows = await outdated.near(values, this.#shardOf(wholeOf(this.#plan)))
+    return rows.flatMap((row) => this.match(row) ?? [])
   }
 
   async *#counts(): AsyncGenerator<number> {
-    const { parts = [wholeOf(this.#plan)] } = this.#plan
-    if (this.#hasPoints || !this.#isDecidedByKeys) return yield* lengthsOf(this.#batches(Infinity))
+    const { index, parts = [wholeOf(this.#plan)] } = this.#plan
+    const needsRows =
+      this.#source.rows !== undefined ||
+      this.#hasPoints ||
+      !this.#isDecidedByKeys ||
+      (index && (await this.#outdatedNear(new OutdatedRows(this.#source, index))).length > 0)
+    if (needsRows) return yield* lengthsOf(this.#batches(Infinity))
     for (const part of parts.filter(isOpen)) {
       const shard = this.#shardOf(part)
       const count = await this.#countKeys(part.span, shard)
@@ -200,30 +253,35 @@ export class Executor {
     if (!satisfies(row, this.#query)) return undefined
     const { index, columns, span, isOrdered } = this.#plan
     const id = tupleOfKey(entry.keyBytes)
-    const tuple = index === undefined ? id : encodeTuple(cellsOf(stored, columns))
-    if (tuple === undefined || !contains(span, tuple)) return undefined
-    if (isOrdered && index !== undefined && this.#plan.point === undefined) {
-      this.#checkPosition(index, stored, row)
-    }
-    const position = isOrdered ? tuple : concatBytes([this.#sortKey(row), id])
+    const tupleOf = (of: Row) => (index === undefined ? id : encodeTuple(cellsOf(of, columns)))
+    const tuple = tupleOf(stored)
+    const seen = stored === row ? tuple : tupleOf(row)
+    if (tuple === undefined || seen === undefined || !contains(span, seen)) return undefined
+    const position = isOrdered ? seen : concatBytes([this.#sortKey(row), id])
     const { after } = this.#query
     if (after !== undefined && this.compare({ position }, after) <= 0) return undefined
     const { keyBytes: key, revision } = entry
-    return { row, key, name: nameOfKey(key), revision, tuple, position }
+    const isOutdated = !equalBytes(seen, tuple)
+    return { row, key, name: nameOfKey(key), revision, tuple, isOutdated, position }
   }
 
   readonly compare = (a: Pick<Match, 'position'>, b: Pick<Match, 'position'>): number =>
     compareBytes(a.position, b.position) * (this.#query.reverse ? -1 : 1)
 
-  cursorAfter({ position }: Match): string {
+  cursorAfter(match: Match): string {
+    return formatCursor(this.#cursorOf(match))
+  }
+
+  #cursorOf({ position }: Match): Cursor {
     const fingerprint = fingerprintOf(this.#source.table.name, this.#query)
-    return formatCursor({ indexId: this.#plan.index?.id ?? 0, position, fingerprint })
+    return { indexId: this.#plan.index?.id ?? 0, position, fingerprint }
   }
 
   /** Yields the matches in the order of the index, beginning after `position`. */
   async *#walk(count: number, position?: Uint8Array): AsyncGenerator<Match[]> {
     const { reverse } = this.#query
-    const { parts = [wholeOf(this.#plan)] } = this.#plan
+    const { point, span, parts = [wholeOf(this.#plan)] } = this.#plan
+    if (point !== undefined) return yield* this.#lookUp([{ point, span, values: [] }])
     const open = (reverse ? parts.toReversed() : parts)
       .map((part) => (position ? { ...part, span: spanAfter(part.span, position, reverse) } : part))
       .filter(isOpen)
@@ -359,27 +417,11 @@ export class Executor {
     // A row that moves within the index may be read twice, and must not displace another.
     const best = new Map<string, Match>()
     const sorted = (): Match[] => [...best.values()].sort(this.compare)
-    for await (const batch of this.#walk(Number.POSITIVE_INFINITY)) {
+    for await (const batch of this.#inOrder(Number.POSITIVE_INFINITY)) {
       for (const match of batch) if (!best.has(match.name)) best.set(match.name, match)
       if (best.size > 2 * count) for (const { name } of sorted().slice(count)) best.delete(name)
     }
     return sorted().slice(0, count)
-  }
-
-  /**
-   * An index has a row at its stored values, which differ from those read until it is rewritten.
-   */
-  #checkPosition(index: Index, stored: Row, row: Row): void {
-    const column = this.#query.orderBy.find(
-      (name) => !isSameValue(cellOf(stored, name) ?? null, cellOf(row, name) ?? null)
-    )
-    if (column === undefined) return
-    const { name, descriptor } = this.#source.table
-    throw invalid(
-      `the index ${index.name} of the table ${name} cannot sort by ${column} yet, because ` +
-        `the row ${describeColumns(row, descriptor.key)} is stored with an older value; ` +
-        'call rewrite() first'
-    )
   }
 
   #sortKey(row: Row): Uint8Array {

@@ -28,22 +28,40 @@ function markZodType({ zodSchema, jsonSchema }: ZodNode): void {
   if (ZOD_TYPES.includes(type)) jsonSchema.exactType = type === 'date' ? 'Date' : type
 }
 
-/** The part of Standard JSON Schema that describes a validator's output. */
+type Side = 'input' | 'output'
+
+/** The part of Standard JSON Schema that describes a validator. */
 interface JsonSchemaSource {
-  readonly jsonSchema?: { output(options: object): JsonSchema }
+  readonly jsonSchema?: Record<Side, (options: object) => JsonSchema>
 }
 
 /** Describes the rows of a validator. The result is empty if the validator does not reveal them. */
-export function jsonSchemaOf(schema: Schema): JsonSchema {
+export function jsonSchemaOf(schema: Schema, side: Side): JsonSchema {
   const { jsonSchema } = schema['~standard'] as JsonSchemaSource
   // Without `unrepresentable: 'any'`, Zod throws for dates and bigints.
   const libraryOptions = { unrepresentable: 'any', override: markZodType }
   try {
-    return jsonSchema?.output({ target: 'draft-2020-12', libraryOptions }) ?? {}
+    return jsonSchema?.[side]({ target: 'draft-2020-12', libraryOptions }) ?? {}
   } catch {
     // The standard lets a validator throw if JSON Schema cannot express its rules.
     return {}
   }
+}
+
+/** The columns that the validator fills in if its input lacks them, other than with null. */
+export function defaultedColumnsOf(input: JsonSchema, output: JsonSchema): string[] {
+  return Object.entries(output.properties ?? {}).flatMap(([name, field]) => {
+    // JSON Schema cannot express every default.
+    const isAdded = output.required?.includes(name) && !input.required?.includes(name)
+    return (field.default === undefined ? isAdded : field.default !== null) ? name : []
+  })
+}
+
+/** Whether every row has a value other than null in the column. */
+export function isAlwaysSet({ required, properties }: JsonSchema, column: string): boolean {
+  const admitsNull = ({ type, anyOf, oneOf }: JsonSchema): boolean =>
+    [type].flat().includes('null') || (anyOf ?? oneOf ?? []).some(admitsNull)
+  return required?.includes(column) === true && !admitsNull(properties?.[column] ?? {})
 }
 
 /** Whether an object can have only the fields in `properties`. */

@@ -19,8 +19,8 @@ const ANY_ROW = ''
  *
  * A plain query is right about every row that does not change while it runs. The feed has the other
  * rows, but its events may be older than what the query has read. So after an event, the result is
- * not ready until the feed has passed the end of the query in that partition. A consistent result
- * waits for that in all partitions.
+ * not ready until the feed has passed the end of the query in that partition. A consistent result,
+ * and one from an index, waits for that in all partitions.
  */
 export class LiveResult implements Subscriber, Draft {
   readonly movedRows = new Set<string>()
@@ -183,6 +183,8 @@ export class LiveResult implements Subscriber, Draft {
       const progress = feed.progressOf(key)
       if (progress !== undefined && revision > progress.position) this.#awaited.add(progress)
     }
+    // The query may have missed a row that moved within the index, which only the feed then has.
+    if (executor.readsIndex) for (const progress of feed.progress) this.#awaited.add(progress)
     for (const [name, { row }] of backlog) window.set(name, executor.match(row))
     this.#window = window
     this.#backlog = undefined

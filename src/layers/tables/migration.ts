@@ -12,10 +12,12 @@ import {
   readCatalogue,
   type Store
 } from './catalogue.ts'
+import { completeRows, needsCompletion } from './completion.ts'
 import type { Definition } from './definition.ts'
 import { DuplicateError, IndexDroppedError } from './errors.ts'
 import { inBatches, readerOf } from './reader.ts'
 import { StoredTable } from './stored-table.ts'
+import type { OpenTable } from './table-transaction.ts'
 
 // Every step here can be repeated, by any process, and none takes a lock.
 
@@ -50,20 +52,24 @@ export async function migrate(
 
 /** A copy keeps its source's descriptor. New columns work without it, but indexes do not. */
 export async function migrateUnlessCopied(
-  table: StoredTable,
+  open: OpenTable,
   definition: Definition,
   call: CallOptions
 ): Promise<void> {
+  const { table } = open
   const options = withMigrationTimeout(call)
   await table.reload(readerOf(table.store, options))
   const { store, descriptor } = table
   checkCompatible(table.name, descriptor, definition)
   const due = definition.indexes.find(({ name }) => indexNamed(descriptor, name)?.state !== 'ready')
+  const isIncomplete = needsCompletion(descriptor, definition)
   if (due !== undefined) {
     const advice = `build the index ${due.name} in its source, or open it with migrate: false`
     await refuseInCopy(store, advice, options)
-  } else if (!extendDescriptor(descriptor, definition) || (await isCopiedStore(store, options)))
-    return
+  } else if (!isIncomplete && !extendDescriptor(descriptor, definition)) return
+  else if (await isCopiedStore(store, options)) return
+  // This precedes the builds, which then index the completed rows and find their duplicates.
+  if (isIncomplete) await completeRows(open, definition, options)
   await migrate(table, definition, options)
 }
 

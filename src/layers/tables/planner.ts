@@ -19,6 +19,8 @@ export interface Plan {
   readonly index: Index | undefined
   /** The columns by which the index is sorted. They end with the primary key. */
   readonly columns: readonly string[]
+  /** The encoded values of the leading columns for which the query has an equality. */
+  readonly equal: readonly Uint8Array[]
   /** The part of the index that has to be read. */
   readonly span: Span
   /** The whole primary key or unique value, if the query names one. */
@@ -119,6 +121,7 @@ export function planWith(index: Index | undefined, { key }: Descriptor, query: C
   return {
     index,
     columns,
+    equal,
     span: { start: concatBytes([...equal, start]), end: concatBytes([...equal, end]) },
     point,
     parts,

@@ -16,20 +16,38 @@ import {
   shallowCopy
 } from './row.ts'
 
-export async function findRows(source: Source, query: CheckedQuery): Promise<Page<Row>> {
-  const { limit } = query
-  const executor = await Executor.prepare(source, query)
-  try {
-    // One more row shows whether there is a next page.
-    const matches = await executor.take(limit + 1)
-    const rows = matches.slice(0, limit).map(({ row }) => row)
-    const last = matches.length > limit ? matches[limit - 1] : undefined
-    return last === undefined ? { rows } : { rows, next: executor.cursorAfter(last) }
-  } catch (error) {
-    if (error instanceof IndexDroppedError) return await findRows(source, query)
-    throw error
+/** Computes the result of a query from its matches. */
+export type Answer<R> = (executor: Executor) => Promise<R>
+
+/** Starts over with another plan if the query's index is dropped meanwhile. */
+export async function runQuery<R>(source: Source, query: CheckedQuery, answer: Answer<R>) {
+  for (;;) {
+    try {
+      return await answer(await Executor.prepare(source, query))
+    } catch (error) {
+      if (!(error instanceof IndexDroppedError)) throw error
+    }
   }
 }
+
+export async function pageOf(executor: Executor, limit: number): Promise<Page<Row>> {
+  // One more row shows whether there is a next page.
+  const matches = await executor.take(limit + 1)
+  const rows = matches.slice(0, limit).map(({ row }) => row)
+  const last = matches.length > limit ? matches[limit - 1] : undefined
+  return last === undefined ? { rows } : { rows, next: executor.cursorAfter(last) }
+}
+
+/** The primary keys of all matches, as rows without other columns. */
+export async function keysOf(executor: Executor, key: readonly string[]): Promise<Row[]> {
+  const keys: Row[] = []
+  for await (const batch of executor.batches(Infinity))
+    for (const { row } of batch) keys.push(Object.fromEntries(key.map((name) => [name, row[name]])))
+  return keys
+}
+
+export const findRows = (source: Source, query: CheckedQuery): Promise<Page<Row>> =>
+  runQuery(source, query, (executor) => pageOf(executor, query.limit))
 
 export async function* scanRows(source: Source, query: CheckedQuery): AsyncGenerator<Row> {
   let remaining = query.limit
@@ -42,9 +60,8 @@ export async function* scanRows(source: Source, query: CheckedQuery): AsyncGener
   }
 }
 
-export async function countRows(source: Source, query: CheckedQuery): Promise<number> {
-  return await (await Executor.prepare(source, query)).count()
-}
+export const countRows = (source: Source, query: CheckedQuery): Promise<number> =>
+  runQuery(source, query, (executor) => executor.count())
 
 /**
  * Reads a row by its primary key or by a unique index. `rows` is used only for reads by primary

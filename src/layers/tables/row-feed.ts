@@ -156,7 +156,7 @@ export class RowFeed {
 
   /** Whether the feed has every change that reads at these log indexes have missed. */
   precedes(reads: ReadonlyMap<GroupId, number>): boolean {
-    return this.#progress.every(
+    return this.progress.every(
       ({ group, startIndex }) => startIndex <= (reads.get(group) ?? Infinity)
     )
   }
@@ -171,7 +171,7 @@ export class RowFeed {
       )
       return () => this.#reaches(range.now)
     }
-    const reads = Array.from(new Set(this.#progress.map(({ group }) => group)), (group) =>
+    const reads = Array.from(new Set(this.progress.map(({ group }) => group)), (group) =>
       toPromise<Positions>(undefined, (done) =>
         sharedOf(context).positions.read({ groups: [group], timeoutMs }, done)
       )
@@ -180,7 +180,7 @@ export class RowFeed {
     return (progress) => !progress || progress.position >= (ends.get(progress.group) ?? 0)
   }
 
-  get #progress(): Progress[] {
+  get progress(): Progress[] {
     return this.#ranges.flatMap(({ progress }) => [...progress.values()])
   }
 

@@ -1,12 +1,15 @@
 import { invalid } from '../../base/protocol/errors.ts'
+import { type Descriptor, indexedColumnsOf } from './catalogue.ts'
 import { checkQueryColumns, checkUpdateColumns } from './column-checks.ts'
 import { lacksField, withDefaults } from './defaults.ts'
 import type { Definition } from './definition.ts'
 import { blameRow, InvalidRowError } from './errors.ts'
+import { isAlwaysSet } from './json-schema.ts'
 import { mergeUpdate } from './merge/merge-update.ts'
 import { mayOmit, originalsOf, storedValueOf, traceInput } from './merge/origins.ts'
 import type { CheckedQuery } from './query.ts'
 import {
+  cellOf,
   checkObject,
   describeCell,
   isObject,
@@ -42,6 +45,29 @@ export class RowSchema {
     // Decode twice, because `upgrade` may modify its argument.
     const stored = this.#definition.upgrade === undefined ? upgraded : ROW_CODEC.decode(bytes)
     return { stored, row: this.#complete(upgraded, bytes) }
+  }
+
+  /** Whether `decode` may return a value in a column in which the stored row has none. */
+  mayFill(column: string, { key, filledColumns }: Descriptor): boolean {
+    const { defaulted, jsonSchema } = this.#definition
+    if (key.includes(column)) return false
+    if (defaulted.includes(column)) return true
+    return this.hasUpgrade && (isAlwaysSet(jsonSchema, column) || !!filledColumns?.includes(column))
+  }
+
+  /** Those of `columns` in which `decode` returns another value than the stored one. */
+  outdatedColumns(bytes: Uint8Array, columns: readonly string[]): string[] {
+    const { stored, row } = this.decodeBoth(bytes)
+    const valueIn = (of: Row, column: string): unknown => cellOf(of, column) ?? null
+    return columns.filter((column) => !isSameValue(valueIn(stored, column), valueIn(row, column)))
+  }
+
+  /** Returns the row to store for a validated one: `upgrade` may change its indexed values too. */
+  toStored(row: Row, descriptor: Descriptor): Row {
+    const columns = this.hasUpgrade ? indexedColumnsOf(descriptor) : []
+    if (columns.length === 0) return row
+    const bytes = ROW_CODEC.encode(row)
+    return this.outdatedColumns(bytes, columns).length === 0 ? row : this.decode(bytes)
   }
 
   /**

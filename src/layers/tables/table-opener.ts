@@ -104,7 +104,7 @@ export class TableOpener {
     await feeds.renewGrant()
     await table.reload(readerOf(this.store, {}))
     checkCompatible(this.name, table.descriptor, this.definition)
-    if (this.mode === 'create') await migrateUnlessCopied(table, this.definition, {})
+    if (this.mode === 'create') await migrateUnlessCopied(feeds.open, this.definition, {})
   }
 
   async #newDescriptor(options: CallOptions): Promise<Descriptor> {

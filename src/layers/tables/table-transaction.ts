@@ -19,6 +19,7 @@ import { countRows, findRows, getRow } from './reads.ts'
 import { describeColumns, findMismatch, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
+import { OutdatedOwners } from './unique-values.ts'
 import { writeRow } from './writes.ts'
 
 export interface OpenTable extends Pick<Source, 'isRestricted'> {
@@ -40,6 +41,7 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
   readonly #writtenShards = new Set<number>()
   readonly #tx: Tx<Uint8Array>
   readonly #source: Source
+  readonly #outdatedOwners: OutdatedOwners
   #lastWrite: Promise<unknown> | undefined
   #readsSinceWrite: Promise<unknown>[] = []
 
@@ -48,6 +50,7 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
     this.descriptor = table.descriptor
     this.#tx = tx
     this.#source = { table, schema, reader: transactionReader(tx) }
+    this.#outdatedOwners = new OutdatedOwners(table, schema, tx)
   }
 
   get(key: unknown, ...more: unknown[]): Promise<Row | undefined> {
@@ -77,10 +80,19 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
   putNew(validated: readonly Row[] | Promise<readonly Row[]>): Promise<Row[]> {
     const fetched = Promise.resolve(validated).then((rows) => this.#prefetchNew(rows))
     return this.#enqueue(fetched, async (rows) => {
-      for (const { row, address } of rows) {
-        await this.#put(address, await this.#tx.getEntry(address.key), row, { replaces: false })
+      const added: Row[] = []
+      try {
+        for (const { row, address } of rows) {
+          const stored = await this.#tx.getEntry(address.key)
+          added.push(await this.#put(address, stored, row, { replaces: false }))
+        }
+        return added
+      } catch (error) {
+        // The callback may catch the error, and commit.
+        for (const { address } of rows.slice(0, added.length))
+          await this.#replace(address, await this.#tx.getEntry(address.key), undefined)
+        throw error
       }
-      return rows.map(({ row }) => row)
     })
   }
 
@@ -133,7 +145,7 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
       }
       this.#checkOtherColumns(ownKey as Row, stored)
       const row = await this.#source.schema.update(stored.value, ownChange)
-      return await this.#update(address, stored, row)
+      return await this.#store(address, stored, this.#checkKey(address, row))
     })
   }
 
@@ -151,12 +163,15 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
     })
   }
 
-  /** Stores the row with its upgrade and its defaults. Resolves to true if that changes it. */
-  upgrade(key: Row): Promise<boolean> {
+  /**
+   * Stores the row with its upgrade and its defaults, as `complete` returns it. Resolves with false
+   * if that is undefined.
+   */
+  upgrade(key: Row, complete: (bytes: Uint8Array) => Promise<Row | undefined>): Promise<boolean> {
     return this.#write(key, async (address, stored) => {
-      const row = stored && (await this.#source.schema.rewrite(stored.value))
+      const row = stored && (await complete(stored.value))
       if (row === undefined) return false
-      await this.#update(address, stored, row)
+      await this.#replace(address, stored, this.#checkKey(address, row))
       return true
     })
   }
@@ -195,17 +210,20 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
       const message = `the table ${table} already has the row ${this.#describeKey(after)}`
       throw new DuplicateError(message, { table, revision: stored.revision })
     }
-    await this.#replace(address, stored, after)
-    return after
+    return await this.#store(address, stored, after)
   }
 
-  async #update(address: Address, stored: Stored, row: Row): Promise<Row> {
-    if (!equalBytes(this.table.layout.addressOf(row).id, address.id)) {
-      throw invalid(
-        `the key of a row cannot change to ${this.#describeKey(row)}; delete the row and insert ` +
-          'a new one in a transaction'
-      )
-    }
+  #checkKey(address: Address, row: Row): Row {
+    if (equalBytes(this.table.layout.addressOf(row).id, address.id)) return row
+    throw invalid(
+      `the key of a row cannot change to ${this.#describeKey(row)}; delete the row and insert ` +
+        'a new one in a transaction'
+    )
+  }
+
+  async #store(address: Address, stored: Stored, validated: Row): Promise<Row> {
+    const row = this.#source.schema.toStored(validated, this.descriptor)
+    await this.#outdatedOwners.refuseDuplicate(this.descriptor, stored, row)
     await this.#replace(address, stored, row)
     return row
   }

@@ -6,22 +6,23 @@ import { type ClientInternals, INTERNALS, internalsOf } from '../../client/calls
 import { hasCode } from '../../client/calls/promises.ts'
 import type { Grant, LiveOptions, Page, Table, TableTypes } from './api.ts'
 import { isMaintained } from './catalogue.ts'
+import { countChanges } from './count-changes.ts'
 import type { Definition } from './definition.ts'
 import { blameRow } from './errors.ts'
-import type { Source, StoredRow } from './executor.ts'
+import { Executor, type Source, type StoredRow } from './executor.ts'
 import { grantRows } from './grant.ts'
 import { LiveQuery } from './live-query.ts'
 import { dropIndex, migrateUnlessCopied } from './migration.ts'
-import { checkDeletion, checkFilter, checkQuery } from './query.ts'
-import { checkCall, inBatches, readerOf } from './reader.ts'
-import { countRows, findRows, getRow, scanRows } from './reads.ts'
+import { atOneMoment } from './one-moment.ts'
+import { type CheckedQuery, checkDeletion, checkFilter, checkQuery } from './query.ts'
+import { checkCall, readerOf } from './reader.ts'
+import { type Answer, getRow, keysOf, pageOf, runQuery, scanRows } from './reads.ts'
 import { describeColumns, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import type { RowFeeds } from './row-feeds.ts'
 import type { OpenTable, TableTransaction } from './table-transaction.ts'
 import { joinTable } from './transaction.ts'
+import { incompleteUniqueIndexes } from './unique-values.ts'
 import { writeBlindly } from './writes.ts'
-
-const CHANGES_AT_ONCE = 64
 
 /** The calls of a table outside a transaction. */
 export class TableClient implements Table<TableTypes> {
@@ -47,11 +48,12 @@ export class TableClient implements Table<TableTypes> {
   }
 
   async find(query?: unknown, options?: CallOptions): Promise<Page<Row>> {
-    return await findRows(this.#source(options), checkQuery(query))
+    const checked = checkQuery(query)
+    return await this.#answer(checked, options, (executor) => pageOf(executor, checked.limit))
   }
 
   async count(filter?: unknown, options?: CallOptions): Promise<number> {
-    return await countRows(this.#source(options), checkFilter(filter))
+    return await this.#answer(checkFilter(filter), options, (executor) => executor.count())
   }
 
   scan(query?: unknown, options?: CallOptions): AsyncIterableIterator<Row> {
@@ -98,14 +100,21 @@ export class TableClient implements Table<TableTypes> {
 
   async deleteMany(filter: unknown, options?: CallOptions): Promise<number> {
     const query = checkDeletion(filter)
-    return await countChanges(scanRows(this.#source(options), query), (row) =>
+    const source = this.#source(options)
+    // A scan of an index would miss a row that moves to a part which it has passed.
+    const { readsIndex } = await Executor.prepare(source, query)
+    const { key } = source.table.descriptor
+    const rows = readsIndex
+      ? await this.#answer(query, options, (executor) => keysOf(executor, key))
+      : scanRows(source, query)
+    return await countChanges(rows, (row) =>
       this.#transact((tx) => tx.deleteMatching(row, query), options)
     )
   }
 
   async migrate(options?: CallOptions): Promise<void> {
     refuseInTransaction(this[INTERNALS].context, 'migrate')
-    await migrateUnlessCopied(this.#open.table, this.#definition, checkCall(options))
+    await migrateUnlessCopied(this.#open, this.#definition, checkCall(options))
   }
 
   async dropIndex(name: string, options?: CallOptions): Promise<boolean> {
@@ -115,11 +124,12 @@ export class TableClient implements Table<TableTypes> {
 
   async rewrite(options?: CallOptions): Promise<number> {
     const { table, schema, reader } = this.#source(options)
+    const rewrite = (bytes: Uint8Array) => schema.rewrite(bytes)
     const rewriteRow = async ({ value }: StoredRow): Promise<boolean> => {
       const stored = ROW_CODEC.decode(value)
       try {
-        if ((await schema.rewrite(value)) === undefined) return false
-        return await this.#transact((tx) => tx.upgrade(stored), options)
+        if ((await rewrite(value)) === undefined) return false
+        return await this.#transact((tx) => tx.upgrade(stored, rewrite), options)
       } catch (error) {
         const key = describeColumns(stored, table.descriptor.key)
         throw options?.signal?.aborted ? error : blameRow(error, `rewrite() stopped at ${key}`)
@@ -137,11 +147,20 @@ export class TableClient implements Table<TableTypes> {
     options: CallOptions = {}
   ): Promise<Row> {
     const { table, schema } = this.#open
-    const row = await schema.validate(input)
-    const needsOldRow = mode.replaces && table.descriptor.indexes.some(isMaintained)
-    const isBlind = !needsOldRow && !isInTransaction(this[INTERNALS].context)
+    const { descriptor } = table
+    const row = schema.toStored(await schema.validate(input), descriptor)
+    const needsOldRow = mode.replaces && descriptor.indexes.some(isMaintained)
+    const needsReads = needsOldRow || incompleteUniqueIndexes(schema, descriptor).length > 0
+    const isBlind = !needsReads && !isInTransaction(this[INTERNALS].context)
     if (isBlind && (await writeBlindly(table, row, mode, options))) return row
     return await this.#transact((tx) => tx.put(row, mode), options)
+  }
+
+  #answer<R>(query: CheckedQuery, options: CallOptions | undefined, answer: Answer<R>): Promise<R> {
+    // The reads of a callback join its transaction, which verifies them.
+    if (isInTransaction(this[INTERNALS].context))
+      return runQuery(this.#source(options), query, answer)
+    return atOneMoment(this.#open, query, checkCall(options), answer)
   }
 
   #transact<R>(run: (tx: TableTransaction) => Promise<R>, options: CallOptions = {}): Promise<R> {
@@ -151,19 +170,4 @@ export class TableClient implements Table<TableTypes> {
   #source(options: CallOptions | undefined): Source {
     return { ...this.#open, reader: readerOf(this.#open.table.store, checkCall(options)) }
   }
-}
-
-/** Calls `change` for each item, many at once, and counts those for which it returns true. */
-async function countChanges<T>(
-  items: AsyncIterable<T>,
-  change: (item: T) => Promise<boolean>
-): Promise<number> {
-  let count = 0
-  for await (const batch of inBatches(items, CHANGES_AT_ONCE)) {
-    const changes = batch.map(change)
-    // Wait for all changes even if one fails, so that none continues after the call has ended.
-    await Promise.allSettled(changes)
-    count += (await Promise.all(changes)).filter(Boolean).length
-  }
-  return count
 }

@@ -4,10 +4,10 @@ import type { Check, Tx } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import { type Descriptor, type Index, isMaintained } from './catalogue.ts'
-import { DuplicateError } from './errors.ts'
 import { type Address, EMPTY, type IndexKeys } from './layout.ts'
-import { describeColumns, ROW_CODEC, type Row } from './row.ts'
+import { ROW_CODEC, type Row } from './row.ts'
 import type { StoredTable } from './stored-table.ts'
+import { duplicateIn } from './unique-values.ts'
 
 /** The change of one row. Undefined stands for a row that does not exist. */
 export interface RowChange {
@@ -85,11 +85,7 @@ async function indexWrites(tx: Tx<Uint8Array>, change: RowChange, index: Index):
   // Allow the write if the indexed value is unchanged or this row owns it. Duplicates that predate
   // the index are reported by the index build.
   if (isSame || equalBytes(owner.value, address.id)) return writes
-  const message =
-    `the table ${table.name} already has a row with ${describeColumns(after as Row, index.on)}, ` +
-    `and its index ${index.name} is unique`
-  const place = { table: table.name, index: index.name, revision: owner.revision }
-  return await refuse(tx, change, index, new DuplicateError(message, place))
+  return await refuse(tx, change, index, duplicateIn(table.name, index, after as Row, owner))
 }
 
 async function removals(

@@ -28,11 +28,10 @@ const COMPLETE = { ...OLD, since: new Date(5), lines: [{ sku: 'a', cents: 200, c
 
 test('old rows are read with new defaults at any depth, and rewrite stores them', () =>
   withOldRow(async (kv) => {
-    const indexes = { bySince: 'since' } as const
-    const { t } = await openTables(kv, { t: defineTable({ ...shape, schema: after, indexes }) })
+    const { t } = await openTables(kv, { t: defineTable({ ...shape, schema: after }) })
     expect([await t.get({ id: 4711 }), ...(await t.find()).rows]).toEqual([COMPLETE, COMPLETE])
     expect([await t.rewrite(), await t.rewrite()]).toEqual([1, 0])
-    expect((await t.find({ where: { since: new Date(5) } })).rows).toEqual([COMPLETE])
+    expect(await t.get({ id: 4711 })).toEqual(COMPLETE)
   }))
 
 test('rewrite stores the defaults of an asynchronous validator', () =>
@@ -43,20 +42,12 @@ test('rewrite stores the defaults of an asynchronous validator', () =>
     expect(await t.get({ id: 4711 })).toEqual(COMPLETE)
   }))
 
-test('an index does not sort a row by an outdated value', () =>
+test('an index finds an old row by a default that JSON Schema cannot express', () =>
   withOldRow(async (kv) => {
-    const { t } = await openTables(kv, {
-      t: defineTable({
-        ...shape,
-        schema: before.extend({ rank: z.number() }),
-        indexes: { byRank: 'rank' },
-        upgrade: (row) => ({ ...row, rank: row.rank ?? 5 })
-      })
-    })
-    await t.insert({ ...OLD, id: 2, rank: 1 })
-    await expect(t.find({ orderBy: 'rank' })).rejects.toThrow(/{ id: 4711 }.*call rewrite\(\)/)
-    await t.rewrite()
-    expect((await t.find({ orderBy: 'rank' })).rows.map(({ rank }) => rank)).toEqual([1, 5])
+    const indexes = { bySince: 'since' } as const
+    const { t } = await openTables(kv, { t: defineTable({ ...shape, schema: after, indexes }) })
+    expect((await t.find({ where: { since: new Date(5) } })).rows).toEqual([COMPLETE])
+    expect(await t.rewrite()).toBe(0)
   }))
 
 test('rewrite names the row that stops it', () =>

@@ -56,7 +56,7 @@ export const BROWSING_API = {
     ...READ,
     path: '/v1/tables/{table}/rows',
     summary: 'Read rows',
-    description: 'A page ends early once it has 1 MiB. It is not a snapshot.',
+    description: 'A page shows one moment, and ends early once it has 1 MiB.',
     query: {
       timeout,
       prefix,

@@ -12,7 +12,7 @@ import {
   type Store,
   summaryOf
 } from '../../../layers/tables/catalogue.ts'
-import { readStoredRows } from '../../../layers/tables/stored-rows.ts'
+import { readStoredPage } from '../../../layers/tables/stored-rows.ts'
 import { StoredTable } from '../../../layers/tables/stored-table.ts'
 import type { BROWSING_API } from '../api/browsing.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
@@ -43,19 +43,9 @@ export async function listRows(reading: Reading, name: string, query: RowQuery):
   }
   const where = equals === undefined ? {} : { [orderBy[0]]: { in: valuesSpelled(equals) } }
   const selection = { where, orderBy, reverse, after: after || undefined }
-  const rows: string[] = []
-  const body = (next?: string): string =>
-    `{"rows":[${rows.join()}]${next === undefined ? '' : `,"next":"${next}"`}}`
-  let size = 0
-  let last: string | undefined
-  for await (const { row, cursor } of readStoredRows(table, selection, call)) {
-    if (rows.length === limit || size >= PAGE_BYTES_MAX) return body(last)
-    const json = rowJson(row)
-    rows.push(json)
-    size += Buffer.byteLength(json)
-    last = cursor
-  }
-  return body()
+  const page = { limit, bytesMax: PAGE_BYTES_MAX, format: rowJson }
+  const { rows, next } = await readStoredPage(table, selection, page, call)
+  return `{"rows":[${rows.join()}]${next === undefined ? '' : `,"next":"${next}"`}}`
 }
 
 /** Rejects if the prefix holds other keys than tables. */

@@ -19,12 +19,11 @@ import {
 import { checkTables } from '../../tables/check/check-tables.ts'
 import { decodeRow } from '../../tables/check/index-check.ts'
 import type { Problem } from '../../tables/check/problem.ts'
-import type { Definition } from '../../tables/definition.ts'
 import { type Address, Layout } from '../../tables/layout.ts'
 import { migrate } from '../../tables/migration.ts'
 import { readerOf } from '../../tables/reader.ts'
 import { describeColumns, type Row } from '../../tables/row.ts'
-import { ANY_ROW } from '../../tables/stored-rows.ts'
+import { definitionOf } from '../../tables/stored-rows.ts'
 import { hasSameTags, StoredTable } from '../../tables/stored-table.ts'
 import { avoidDropped, type Tombstone } from '../../tables/tombstones.ts'
 import { findDuplicate } from './duplicates.ts'
@@ -331,23 +330,6 @@ export function hasSameShape(a: Descriptor, b: Descriptor): boolean {
   const shapeOf = ({ key, shardBy, tags }: Descriptor) =>
     JSON.stringify([key, shardBy, tags.length])
   return shapeOf(a) === shapeOf(b)
-}
-
-/** Creating and migrating a table do not use its schema, which only programs know. */
-function definitionOf({ key, shardBy, tags, columns, indexes }: Descriptor): Definition {
-  const maintained = indexes
-    .filter(isMaintained)
-    .map(({ name, on, unique }) => ({ name, on, unique }))
-  return {
-    key,
-    shardBy,
-    shards: tags.length,
-    columns,
-    indexes: maintained,
-    schema: ANY_ROW,
-    jsonSchema: {},
-    upgrade: undefined
-  }
 }
 
 /** The table begins without rows, so all its indexes are ready. */
