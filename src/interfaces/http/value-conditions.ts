@@ -1,3 +1,4 @@
+import { isError } from '../../base/platform/errors.ts'
 import { utf8Text } from '../../base/protocol/bytes.ts'
 import type { ReadRecord } from '../../base/protocol/read.ts'
 import { isSameData } from '../../client/codecs/same-data.ts'
@@ -15,7 +16,7 @@ export function isSameJsonOrText({ value }: Pick<ReadRecord, 'value'>, other: Ui
     return isSameData(contentOf(first), contentOf(second))
   } catch (error) {
     // JSON that is nested deeply enough to overflow the stack equals only its own bytes.
-    if (error instanceof RangeError) return false
+    if (isError(error) && error.name === 'RangeError') return false
     throw error
   }
 }
@@ -27,7 +28,7 @@ function contentOf(text: string): unknown {
     // The text `1.10` may be a version, which is not `1.1`.
     return typeof value === 'number' ? digitsOf(json.trim()) : value
   } catch (error) {
-    if (error instanceof SyntaxError) return text
+    if (isError(error) && error.name === 'SyntaxError') return text
     throw error
   }
 }

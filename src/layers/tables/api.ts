@@ -174,9 +174,9 @@ export interface Table<T extends TableTypes> {
    */
   find(query?: Query<T['row']>, options?: CallOptions): Promise<Page<T['row']>>
   /**
-   * The number of matching rows at one moment. It reads only keys if the index and the primary key have all
-   * columns of `where`. It reads the rows to look up whole keys or unique values, and to test a
-   * column outside the key if some rows lack it or the table has `upgrade`.
+   * The number of matching rows at one moment. It reads only keys if the index and the primary key
+   * have all columns of `where`. It reads the rows to look up whole keys or unique values, and to
+   * test a column outside the key if some rows lack it or the table has `upgrade`.
    */
   count(filter?: Filter<T['row']>, options?: CallOptions): Promise<number>
   /**

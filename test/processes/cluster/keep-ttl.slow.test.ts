@@ -5,14 +5,19 @@ import { NodeSandbox } from '../../support/processes/harness.ts'
 
 const TTL_MS = 600_000
 
-test('puts over HTTP and from the command line keep a TTL', async () => {
-  await using sandbox = new NodeSandbox()
+async function start(sandbox: NodeSandbox) {
   const { urls, seeds } = await sandbox.cluster({ nodes: 1, partitions: 4 }).start()
   const send = (line: string, parts?: RequestParts) =>
     sendRequest(new URL(urls[0] ?? ''), line, parts)
   const put = (body: string, headers = {}) => send('PUT /v1/kv/k?keepTtl=true', { body, headers })
   const run = (words: string[], input = '') =>
     runCommand([...words, '--seed', seeds.join(), '--timeout', '60s'], { stdin: input })
+  return { send, put, run }
+}
+
+test('puts over HTTP and from the command line keep a TTL', async () => {
+  await using sandbox = new NodeSandbox()
+  const { send, put, run } = await start(sandbox)
   await send(`PUT /v1/kv/k?ttl=${TTL_MS}`, { body: 'first' })
   let leftMs = TTL_MS
   const expectKept = async (value: string): Promise<void> => {

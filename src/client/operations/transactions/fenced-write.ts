@@ -10,7 +10,7 @@ import type { TransactionOutcome, TransactionRequest } from './transaction-steps
 
 /** A write to one key that needs the checks of a transaction. */
 export interface FencedChange {
-  /** The lock that must be held. Only a put with `keepTtl` may have none; see `checksOfKeptTtls`. */
+  /** The lock that must be held. A put with `keepTtl` needs none; see `checksOfKeptTtls`. */
   readonly fence: LockCheck | undefined
   readonly operation: DataOperation
   /** Makes `fenced` report the key's revision, which has to be read for that. */
