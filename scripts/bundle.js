@@ -124,7 +124,35 @@ async function bundleThread() {
   return outputFiles[0].text
 }
 
+/**
+ * Every command reads the whole bundle, so the AWS SDK, which few need, has files of its own. This
+ * plugin makes the command load those, and adds them to `entryPoints`.
+ */
+const separateAwsSdk = (entryPoints) => ({
+  name: 'separate-aws-sdk',
+  setup(plugin) {
+    plugin.onResolve({ filter: /^@(aws-sdk|smithy)\// }, ({ path }) => {
+      const name = path.slice(1).replaceAll('/', '-')
+      entryPoints[name] = path
+      return { path: `./aws/${name}.js`, external: true }
+    })
+  }
+})
+
+function bundleAwsSdk(entryPoints) {
+  return build({
+    ...COMMON,
+    entryPoints,
+    outdir: join(DIST, 'cli', 'aws'),
+    format: 'esm',
+    splitting: true,
+    mainFields: ['module', 'main'],
+    plugins: [requiredBuiltins]
+  })
+}
+
 async function bundleCommand() {
+  const awsModules = {}
   const result = await build({
     ...COMMON,
     entryPoints: ['src/cli/main.ts'],
@@ -136,7 +164,7 @@ async function bundleCommand() {
     define: { 'import.meta.url': 'bundleUrl' },
     supported: { 'dynamic-import': false },
     logOverride: { 'empty-import-meta': 'error' },
-    plugins: [originalUrls],
+    plugins: [originalUrls, separateAwsSdk(awsModules)],
     write: false
   })
   // ASCII is read faster. esbuild leaves other characters in comments and regular expressions.
@@ -146,7 +174,7 @@ async function bundleCommand() {
   writeFileSync(join(DIST, 'cli', 'bundle.js'), text)
   const main = "export async function main() {\n  await import('./run-bundle.js')\n}\n"
   writeFileSync(join(DIST, 'cli', 'main.js'), main)
-  return result
+  return [result, await bundleAwsSdk(awsModules)]
 }
 
 function bundleScripts() {
@@ -166,6 +194,6 @@ const results = await Promise.all([
   bundleCommand(),
   bundleScripts()
 ])
-const packages = bundledPackages([consoleResult, ...results])
+const packages = bundledPackages([consoleResult, ...results.flat()])
 writeFileSync(join(DIST, 'licenses.txt'), licenseNotices(packages))
 writeFileSync(join(DIST, 'sbom.cdx.json'), billOfMaterials(manifest, packages))

@@ -200,6 +200,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^preact(\/hooks)?$/, /^src\/interfaces\/console\//],
   [/^react$/, /^src\/layers\/react\//],
   [/^qlobber$/, /^src\/layers\/aedes\//],
+  [/^@(aws-sdk|smithy)\//, /^src\/cli\/backup\/archive\/(aws|s3)-/],
   [/^commander$/, /^src\/cli\//],
   [/^csv-parse(\/sync)?$/, /^src\/cli\/transfer\//],
   [/^msgpackr(\/pack)?$/, /^src\/(base\/(protocol|transport)|client)\//],

@@ -37,23 +37,6 @@ interface RequestTarget {
   readonly query: Iterable<readonly [string, string]>
 }
 
-/** The Authorization header of an outgoing request. It covers all `headers`. */
-export function authorizationOf(
-  target: RequestTarget,
-  headers: Readonly<Record<'host' | 'x-amz-date' | 'x-amz-content-sha256', string>>,
-  { keyId, secret, region }: Readonly<Record<'keyId' | 'secret' | 'region', string>>
-): string {
-  const { 'x-amz-date': time, 'x-amz-content-sha256': payloadHash } = headers
-  const scope = `${time.slice(0, 8)}/${region}/s3/aws4_request`
-  const signedHeaders = Object.keys(headers).sort()
-  const digest = hash('sha256', canonicalRequest(target, headers, { signedHeaders, payloadHash }))
-  const signature = hmac(signingKey(secret, scope), [ALGORITHM, time, scope, digest].join('\n'))
-  return (
-    `${ALGORITHM} Credential=${keyId}/${scope}, SignedHeaders=${signedHeaders.join(';')}, ` +
-    `Signature=${signature.toString('hex')}`
-  )
-}
-
 /** Throws S3Error. */
 export function requestSignature(request: S3Request, now: number): Signature {
   const authorization = parseAuthorization(request, now)
@@ -214,7 +197,7 @@ const signingKey = (secret: string, scope: string): Uint8Array =>
 
 function canonicalRequest(
   { method, urlPath, query }: RequestTarget,
-  allHeaders: Readonly<Record<string, string | readonly string[] | undefined>>,
+  allHeaders: Readonly<Record<string, readonly string[] | undefined>>,
   { signedHeaders, payloadHash }: Pick<Authorization, 'signedHeaders' | 'payloadHash'>
 ): string {
   const path = urlPath.split('/').map((segment) => uriEncode(decodeName(segment)))

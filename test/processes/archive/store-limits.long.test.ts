@@ -5,9 +5,10 @@ import type { AddressInfo } from 'node:net'
 import { expect, onTestFinished, test } from 'vitest'
 import { DirectoryStore } from '../../../src/cli/backup/archive/directory-store.ts'
 import { SILENCE_MS_MAX } from '../../../src/cli/backup/archive/s3-client.ts'
-import { S3Store } from '../../../src/cli/backup/archive/s3-store.ts'
+import { openS3Store } from '../../../src/cli/backup/archive/s3-store.ts'
 import { sourceOf } from '../../../src/cli/data-files/input-files.ts'
 import { type Produce, StoreError } from '../../../src/layers/archive/store.ts'
+import { useAwsEnvironment } from '../../support/aws-environment.ts'
 
 const produce: Produce = (write) => write(new Uint8Array(4 * 1024 * 1024))
 
@@ -19,13 +20,13 @@ test('an upload outlasts a slow link that buffers it', {
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => server.close().closeAllConnections())
-  const store = new S3Store('s3://bucket', {
-    HOME: import.meta.dirname,
+  useAwsEnvironment({
     AWS_ENDPOINT_URL: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     AWS_ACCESS_KEY_ID: 'id',
     AWS_SECRET_ACCESS_KEY: 'secret',
     AWS_MAX_ATTEMPTS: '1'
   })
+  const store = await openS3Store('s3://bucket')
   expect(await store.create('full/a', produce)).toBe(true)
 })
 

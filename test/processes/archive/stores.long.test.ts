@@ -1,9 +1,10 @@
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { DirectoryStore } from '../../../src/cli/backup/archive/directory-store.ts'
-import { S3Store } from '../../../src/cli/backup/archive/s3-store.ts'
+import { openS3Store } from '../../../src/cli/backup/archive/s3-store.ts'
 import { type ArchiveStore, openSource, type Produce } from '../../../src/layers/archive/store.ts'
 import { mapConcurrently } from '../../../src/layers/files/window.ts'
+import { useAwsEnvironment } from '../../support/aws-environment.ts'
 import { toArray } from '../../support/files/workload.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
 import {
@@ -32,11 +33,11 @@ async function has(store: ArchiveStore, path: string, bytes: Buffer | undefined)
   return stored && bytes?.equals(stored)
 }
 
-function contract(open: () => ArchiveStore): void {
+function contract(open: () => Promise<ArchiveStore>): void {
   test.each([10, 2 * 1024 * 1024, MULTIPART_BYTES])(
     'one of two files of %i bytes is created',
     async (size) => {
-      const [store, path] = [open(), `race/${size}`]
+      const [store, path] = [await open(), `race/${size}`]
       const files = [Buffer.alloc(size, 'first'), Buffer.alloc(size, 'another')]
       const created = await Promise.all(files.map((file) => store.create(path, contentOf(file))))
       expect(created.toSorted()).toEqual([false, true])
@@ -48,16 +49,17 @@ function contract(open: () => ArchiveStore): void {
   )
 
   test('an unfinished file leaves nothing', async () => {
-    const creating = open().create('failed/file', async (write) => {
+    const store = await open()
+    const creating = store.create('failed/file', async (write) => {
       await contentOf(Buffer.alloc(MULTIPART_BYTES))(write)
       throw new Error('the source is gone')
     })
     await expect(creating).rejects.toThrow('the source is gone')
-    expect(await toArray(open().list('failed'))).toEqual([])
+    expect(await toArray(store.list('failed'))).toEqual([])
   })
 
   test('a listing has more than one page', async () => {
-    const store = open()
+    const store = await open()
     const names = Array.from({ length: 1_020 }, (_, i) => String(1_000 + i))
     const create = (name: string) => store.create(`many/${name}`, contentOf(Buffer.from(name)))
     await toArray(mapConcurrently(names, 16, create))
@@ -67,7 +69,8 @@ function contract(open: () => ArchiveStore): void {
   })
 }
 
-describe('a directory', () => contract(() => new DirectoryStore(join(sandbox.directory, 'a/b'))))
+describe('a directory', () =>
+  contract(async () => new DirectoryStore(join(sandbox.directory, 'a/b'))))
 
 describe.each(S3_SERVERS)('%s', (_, start) => {
   let server: S3Server
@@ -75,13 +78,10 @@ describe.each(S3_SERVERS)('%s', (_, start) => {
     server = await start(sandbox)
     return server.stop
   }, 2 * READY_MS_MAX)
-  const open = (settings = {}, bucket = BUCKET) =>
-    new S3Store(
-      `s3://${bucket}/é a+b&(c)/`,
-      { ...server.environment, ...settings },
-      undefined,
-      PART_BYTES
-    )
+  const open = (settings = {}, bucket = BUCKET) => {
+    useAwsEnvironment({ ...server.environment, ...settings })
+    return openS3Store(`s3://${bucket}/é a+b&(c)/`, undefined, PART_BYTES)
+  }
 
   contract(open)
 
@@ -91,7 +91,7 @@ describe.each(S3_SERVERS)('%s', (_, start) => {
       POST: [[502, '<html>'], undefined, [200, errorXml('InternalError')]],
       GET: ['cut', undefined, [500, ''], 'lost']
     }
-    const store = open(await withFaults(server, ({ method = '' }) => faults[method]?.shift()))
+    const store = await open(await withFaults(server, ({ method = '' }) => faults[method]?.shift()))
     const file = Buffer.alloc(MULTIPART_BYTES, 'content')
     expect(await store.create('faults/file', contentOf(file))).toBe(true)
     expect(await has(store, 'faults/file', file)).toBe(true)
@@ -100,14 +100,17 @@ describe.each(S3_SERVERS)('%s', (_, start) => {
   })
 
   test('a lasting error names its cause', async () => {
-    const list = (store: ArchiveStore) => expect(toArray(store.list('full'))).rejects
+    const list = (opening: Promise<ArchiveStore>) =>
+      expect(opening.then((store) => toArray(store.list('full')))).rejects
     const always = async (fault: Fault) =>
       open({ ...(await withFaults(server, () => fault)), AWS_MAX_ATTEMPTS: '2' })
     await list(open({ AWS_SECRET_ACCESS_KEY: 'wrong' })).toThrow('SignatureDoesNotMatch')
     await list(open({}, 'absent')).toThrow('NoSuchBucket')
-    await list(await always([503, ''])).toMatchObject({ code: 'unavailable' })
-    await list(await always([200, '<html/>'])).toThrow('the reply is not that of S3')
-    await list(await always([400, '<Region>eu-west-1</Region>'])).toThrow('AWS_REGION=eu-west-1')
+    await list(always([503, ''])).toMatchObject({ code: 'unavailable' })
+    await list(always([200, '<html/>'])).toThrow('the reply has no listing')
+    await list(always([400, '<Error><Region>eu-west-1</Region></Error>'])).toThrow(
+      'AWS_REGION=eu-west-1'
+    )
   })
 
   test('a session token is sent and signed', async () => {
@@ -116,7 +119,7 @@ describe.each(S3_SERVERS)('%s', (_, start) => {
       seen.push(headers['x-amz-security-token'], headers.authorization)
       return [404, errorXml('NoSuchKey')]
     })
-    await open({ ...proxy, AWS_SESSION_TOKEN: 'token' }).read('full/none', 0, 1)
+    await (await open({ ...proxy, AWS_SESSION_TOKEN: 'token' })).read('full/none', 0, 1)
     expect(seen).toEqual(['token', expect.stringContaining(';x-amz-security-token')])
   })
 })

@@ -1,5 +1,4 @@
 import { existsSync, statSync } from 'node:fs'
-import process from 'node:process'
 import type { ArchiveStore } from '../../../layers/archive/store.ts'
 import { InvalidOptions } from '../../../node/options.ts'
 import { isStandardOutput } from '../../data-files/output-file.ts'
@@ -20,7 +19,7 @@ export function namesArchive(args: readonly string[]): boolean {
 /** Rejects with InvalidOptions. */
 export async function openStore(location: string, signal?: AbortSignal): Promise<ArchiveStore> {
   if (/^s3:\/\//i.test(location))
-    return new (await import('./s3-store.ts')).S3Store(location, process.env, signal)
+    return await (await import('./s3-store.ts')).openS3Store(location, signal)
   const forms = 'an archive is a directory or s3://BUCKET/FOLDER'
   if (isUrl(location) || /^s3:/i.test(location))
     throw new InvalidOptions(`${forms}; for a server other than AWS, also set AWS_ENDPOINT_URL`)

@@ -1,46 +1,57 @@
+import { hash } from 'node:crypto'
+import type { CompletedPart, S3 } from '@aws-sdk/client-s3'
 import { errorMessage } from '../../../base/platform/errors.ts'
-import {
-  childrenOf,
-  formatXml,
-  parseRoot,
-  textOf,
-  type XmlRoot
-} from '../../../interfaces/s3/xml.ts'
 import type { ArchiveStore, Produce } from '../../../layers/archive/store.ts'
 import { InvalidOptions } from '../../../node/options.ts'
 import { printMessage } from '../../output.ts'
-import type { Environment } from './aws-profile.ts'
-import { type S3Call, S3Client, type S3Reply } from './s3-client.ts'
+import { type AwsSettings, readAwsSettings } from './aws-settings.ts'
+import { S3Client, statusOf, temporary } from './s3-client.ts'
 
-type Call = Omit<S3Call, 'signal'>
+type Call<T> = (sdk: S3, options: { readonly abortSignal?: AbortSignal }) => Promise<T>
 
 interface Upload {
-  readonly key: string
-  readonly uploadId: string
-  readonly parts: { readonly PartNumber: number; readonly ETag: string }[]
+  readonly target: { readonly Bucket: string; readonly Key: string; readonly UploadId: string }
+  readonly parts: CompletedPart[]
 }
 
 /** Cloudflare R2 needs parts of equal size. S3 takes 10,000, which then hold 488 GiB. */
 const PART_BYTES = 50 * 1024 * 1024
 const ABORT_TIMEOUT_MS = 5_000
-const IF_ABSENT = { headers: { 'if-none-match': '*' }, expects: ['PreconditionFailed'] } as const
+const PRECONDITION_FAILED = 412
+const RANGE_NOT_SATISFIABLE = 416
+
+/** Rejects with InvalidOptions. */
+export async function openS3Store(
+  url: string,
+  signal?: AbortSignal,
+  partBytes = PART_BYTES
+): Promise<ArchiveStore> {
+  return new S3Store(url, await readAwsSettings(), signal, partBytes)
+}
 
 /** Methods reject with StoreError or the reason of the signal. */
-export class S3Store implements ArchiveStore {
+class S3Store implements ArchiveStore {
   readonly location: string
   readonly #client: S3Client
+  readonly #bucket: string
   /** Empty, or ends with a slash. */
   readonly #prefix: string
   readonly #signal: AbortSignal | undefined
   readonly #partBytes: number
 
   /** Throws InvalidOptions. */
-  constructor(url: string, environment: Environment, signal?: AbortSignal, partBytes = PART_BYTES) {
+  constructor(
+    url: string,
+    settings: AwsSettings,
+    signal: AbortSignal | undefined,
+    partBytes: number
+  ) {
     this.location = url.replace(/\/+$/, '')
     const [bucket = '', ...folders] = this.location.split('/').slice(2)
     if (!/^\w[\w.-]*$/.test(bucket) || folders.some((name) => /^\.{0,2}$/.test(name)))
       throw new InvalidOptions('an S3 location must have the form s3://BUCKET[/FOLDER...]')
-    this.#client = new S3Client(bucket, environment)
+    this.#client = new S3Client(settings)
+    this.#bucket = bucket
     this.#prefix = folders.map((name) => `${name}/`).join('')
     this.#signal = signal
     this.#partBytes = partBytes
@@ -68,8 +79,7 @@ export class S3Store implements ArchiveStore {
         }
       })
       const body = part.subarray(0, size)
-      if (upload === undefined)
-        return (await this.#send({ method: 'PUT', key, body, ...IF_ABSENT })).code === undefined
+      if (upload === undefined) return await this.#put(key, body)
       await this.#addPart(upload, body)
       isComplete = await this.#complete(upload)
       return isComplete
@@ -78,83 +88,126 @@ export class S3Store implements ArchiveStore {
     }
   }
 
-  async read(path: string, offset: number, length: number): Promise<Uint8Array | undefined> {
-    const { status, code, body } = await this.#send({
-      method: 'GET',
-      key: this.#prefix + path,
-      headers: { range: `bytes=${offset}-${offset + length - 1}` },
-      expects: ['NoSuchKey', 'InvalidRange']
+  read(path: string, offset: number, length: number): Promise<Uint8Array | undefined> {
+    const [Bucket, Key] = [this.#bucket, this.#prefix + path]
+    const Range = `bytes=${offset}-${offset + length - 1}`
+    return this.#send('read', Key, async (sdk, options) => {
+      try {
+        const { Body, $metadata } = await sdk.getObject({ Bucket, Key, Range }, options)
+        const bytes = await Body?.transformToByteArray()
+        return $metadata.httpStatusCode === 206 ? bytes : bytes?.subarray(offset, offset + length)
+      } catch (error) {
+        if (statusOf(error) === RANGE_NOT_SATISFIABLE) return new Uint8Array()
+        return ignoring('NoSuchKey')(error)
+      }
     })
-    if (code !== undefined) return code === 'NoSuchKey' ? undefined : new Uint8Array()
-    return status === 206 ? body : body.subarray(offset, offset + length)
   }
 
   async *list(folder: string, after?: string): AsyncGenerator<string> {
-    const prefix = `${this.#prefix}${folder}/`
-    let position: Record<string, string> = after ? { 'start-after': prefix + after } : {}
-    for (;;) {
-      const query = { 'list-type': '2', prefix, ...position }
-      const call = { method: 'GET', key: '', query } as const
-      const page = this.#parse(call, await this.#send(call), 'ListBucketResult')
-      for (const entry of childrenOf(page, 'Contents')) {
-        const name = textOf(entry, 'Key')?.slice(prefix.length)
+    const [Bucket, Prefix] = [this.#bucket, `${this.#prefix}${folder}/`]
+    let token: string | undefined
+    do {
+      const position = token
+        ? { ContinuationToken: token }
+        : after && { StartAfter: Prefix + after }
+      const page = await this.#send('list', Prefix, async (sdk, options) => {
+        const reply = await sdk.listObjectsV2({ Bucket, Prefix, ...position }, options)
+        // The SDK takes any document for an empty listing.
+        if (reply.Name === undefined && reply.IsTruncated === undefined) throw incomplete('listing')
+        const next = reply.NextContinuationToken
+        if (reply.IsTruncated && (!next || next === token)) throw incomplete('next page')
+        return reply
+      })
+      for (const { Key } of page.Contents ?? []) {
+        const name = Key?.slice(Prefix.length)
         if (name) yield name
       }
-      if (textOf(page, 'IsTruncated') !== 'true') return
-      const token = textOf(page, 'NextContinuationToken')
-      if (!token || token === position['continuation-token'])
-        throw this.#client.error(call, 'the listing is truncated, but has no next page')
-      position = { 'continuation-token': token }
-    }
+      token = page.IsTruncated ? page.NextContinuationToken : undefined
+    } while (token !== undefined)
   }
 
   async delete(path: string): Promise<void> {
-    await this.#send({ method: 'DELETE', key: this.#prefix + path, expects: ['NoSuchKey'] })
+    const [Bucket, Key] = [this.#bucket, this.#prefix + path]
+    await this.#send('delete', Key, (sdk, options) =>
+      sdk.deleteObject({ Bucket, Key }, options).catch(ignoring('NoSuchKey'))
+    )
   }
 
-  async #begin(key: string): Promise<Upload> {
-    const call = { method: 'POST', key, query: { uploads: '' } } as const
-    const root = this.#parse(call, await this.#send(call), 'InitiateMultipartUploadResult')
-    const uploadId = textOf(root, 'UploadId')
-    if (!uploadId) throw this.#client.error(call, 'the reply has no UploadId')
-    return { key, uploadId, parts: [] }
+  #put(Key: string, body: Uint8Array): Promise<boolean> {
+    const request = { Bucket: this.#bucket, Key, IfNoneMatch: '*', ...contentOf(body) }
+    return this.#send('write', Key, (sdk, options) => isCreated(sdk.putObject(request, options)))
   }
 
-  async #addPart({ key, uploadId, parts }: Upload, body: Uint8Array): Promise<void> {
-    const query = { uploadId, partNumber: String(parts.length + 1) }
-    const { headers } = await this.#send({ method: 'PUT', key, query, body })
-    parts.push({ PartNumber: parts.length + 1, ETag: headers.etag ?? '' })
+  #begin(Key: string): Promise<Upload> {
+    const Bucket = this.#bucket
+    return this.#send('write', Key, async (sdk, options) => {
+      const { UploadId } = await sdk.createMultipartUpload({ Bucket, Key }, options)
+      if (!UploadId) throw incomplete('UploadId')
+      return { target: { Bucket, Key, UploadId }, parts: [] }
+    })
   }
 
-  async #complete({ key, uploadId, parts }: Upload): Promise<boolean> {
-    const body = Buffer.from(formatXml({ CompleteMultipartUpload: { Part: parts } }))
-    const call = { method: 'POST', key, query: { uploadId }, body, ...IF_ABSENT } as const
-    const reply = await this.#send(call)
-    if (reply.code !== undefined) return false
-    // The status is sent before the work is done, so only the document proves the success.
-    this.#parse(call, reply, 'CompleteMultipartUploadResult')
-    return true
+  async #addPart({ target, parts }: Upload, body: Uint8Array): Promise<void> {
+    const PartNumber = parts.length + 1
+    const { ETag } = await this.#send('write', target.Key, (sdk, options) =>
+      sdk.uploadPart({ ...target, PartNumber, ...contentOf(body) }, options)
+    )
+    parts.push({ PartNumber, ETag })
+  }
+
+  #complete({ target, parts }: Upload): Promise<boolean> {
+    const request = { ...target, MultipartUpload: { Parts: parts }, IfNoneMatch: '*' }
+    return this.#send('write', target.Key, (sdk, options) =>
+      isCreated(
+        // The status is sent before the work is done, so only the document proves the success.
+        sdk.completeMultipartUpload(request, options).then(({ ETag }) => {
+          if (ETag === undefined) throw incomplete('ETag')
+        })
+      )
+    )
   }
 
   /** Also runs after Ctrl-C. A failure must not hide the error that ended the upload. */
-  async #abort({ key, uploadId }: Upload): Promise<void> {
-    const signal = AbortSignal.timeout(ABORT_TIMEOUT_MS)
+  async #abort({ target }: Upload): Promise<void> {
+    const abortSignal = AbortSignal.timeout(ABORT_TIMEOUT_MS)
     await this.#client
-      .send({ method: 'DELETE', key, query: { uploadId }, expects: ['NoSuchUpload'], signal })
-      .catch((error: unknown) =>
-        printMessage(`the unfinished upload of ${key} stays in the bucket: ${errorMessage(error)}`)
+      .send((sdk) =>
+        sdk.abortMultipartUpload(target, { abortSignal }).catch(ignoring('NoSuchUpload'))
       )
+      .catch((error: unknown) => {
+        const reason = errorMessage(error)
+        printMessage(`the unfinished upload of ${target.Key} stays in the bucket: ${reason}`)
+      })
   }
 
-  #send(call: Call): Promise<S3Reply> {
-    return this.#client.send({ ...call, signal: this.#signal })
-  }
-
-  #parse(call: Call, { body }: S3Reply, root: string): XmlRoot {
+  async #send<T>(verb: string, key: string, call: Call<T>): Promise<T> {
+    const abortSignal = this.#signal
     try {
-      return parseRoot(body.toString().trimStart(), root)
+      return await this.#client.send((sdk) => call(sdk, abortSignal ? { abortSignal } : {}))
     } catch (error) {
-      throw this.#client.error(call, `the reply is not that of S3 (${errorMessage(error)})`)
+      abortSignal?.throwIfAborted()
+      throw this.#client.errorOf(`${verb} s3://${this.#bucket}/${key}`, error)
     }
+  }
+}
+
+/** A bucket with Object Lock requires the checksum. */
+const contentOf = (Body: Uint8Array) => ({ Body, ContentMD5: hash('md5', Body, 'base64') })
+
+const incomplete = (what: string): Error => temporary(new Error(`the reply has no ${what}`))
+
+const ignoring =
+  (code: string) =>
+  (error: unknown): undefined => {
+    if ((error as Error).name !== code) throw error
+  }
+
+async function isCreated(conditionalWrite: Promise<unknown>): Promise<boolean> {
+  try {
+    await conditionalWrite
+    return true
+  } catch (error) {
+    if (statusOf(error) === PRECONDITION_FAILED) return false
+    throw error
   }
 }
