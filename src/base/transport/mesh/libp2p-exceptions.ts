@@ -9,9 +9,9 @@ type Method = (...args: unknown[]) => unknown
 type AbortConnection = (error: Error) => void
 
 /**
- * Makes exceptions in a connection abort that connection instead of the process. libp2p, Noise and
- * yamux throw from listeners, timers and microtasks: on a corrupt record, an invalid frame, a write
- * to a closed connection, or nonce exhaustion.
+ * Makes exceptions in a connection abort that connection instead of the process. yamux throws from
+ * listeners and microtasks when it writes to a closed connection, and the fast path throws from the
+ * socket's listener on a corrupt record.
  *
  * Only listeners added later are covered, so each layer must be wrapped before the next one is
  * built on it. Exceptions from KeyMesh code still crash the process; see `runOrCrash`.
@@ -60,7 +60,7 @@ export function containedMuxer<F extends StreamMuxerFactory>(factory: () => F): 
 function containMuxer(muxer: Muxer, abortConnection: AbortConnection): void {
   containListeners(muxer, abortConnection)
   // yamux writes its own window updates, pings and go-away frames through `send`.
-  containCalls(muxer, ['send', 'abort', 'onTransportClosed'], abortConnection)
+  containCalls(muxer, ['send', 'abort'], abortConnection)
   const newStream = muxer._newStream.bind(muxer)
   muxer._newStream = (...args) => {
     const stream = newStream(...args)

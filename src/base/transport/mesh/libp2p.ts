@@ -79,8 +79,8 @@ export async function openLibp2p(options: Libp2pTransportOptions): Promise<Libp2
 
 /**
  * Returns the Noise protocols in the order in which a dialler proposes them. Each cluster key has
- * its own protocol name, because a listener must know the key before the handshake begins. Peers of
- * version 1 know only `/noise`, which comes last and uses the old key if there is one.
+ * its own protocol name, because a listener must know the key before the handshake begins. `/noise`
+ * comes last. Peers without a key use it, and a peer with another key learns from it what is wrong.
  */
 async function encryptersOf({ clusterKey, oldClusterKey }: ClusterKeys): Promise<NoiseFactory[]> {
   const keys = [clusterKey, oldClusterKey].filter((key) => key !== undefined)
