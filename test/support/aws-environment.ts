@@ -1,7 +1,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { onTestFinished, vi } from 'vitest'
+import { onTestFinished } from 'vitest'
 
 /**
  * Replaces all AWS settings of this process until the test ends, because the SDK reads them there.
@@ -9,18 +9,19 @@ import { onTestFinished, vi } from 'vitest'
  */
 export function useAwsEnvironment(variables: Readonly<Record<string, string>>) {
   const directory = mkdtempSync(join(tmpdir(), 'keymesh-aws-'))
+  const before = { ...process.env }
   onTestFinished(() => {
-    vi.unstubAllEnvs()
+    for (const name of Object.keys(process.env)) if (!(name in before)) delete process.env[name]
+    Object.assign(process.env, before)
     rmSync(directory, { recursive: true })
   })
-  for (const name of Object.keys(process.env)) if (/^AWS_/.test(name)) vi.stubEnv(name, undefined)
-  const all = {
+  for (const name of Object.keys(process.env)) if (/^AWS_/.test(name)) delete process.env[name]
+  Object.assign(process.env, {
     AWS_CONFIG_FILE: join(directory, 'config'),
     AWS_SHARED_CREDENTIALS_FILE: join(directory, 'credentials'),
     ...variables,
     AWS_EC2_METADATA_DISABLED: 'true'
-  }
-  for (const [name, value] of Object.entries(all)) vi.stubEnv(name, value)
+  })
   return (name: string, contents: string): string => {
     writeFileSync(join(directory, name), contents)
     return join(directory, name)

@@ -8,8 +8,8 @@ let registry: Registry | undefined
 let scrape: Promise<string> | undefined
 
 /**
- * The default metrics of the Prometheus client, which all nodes of a process share. Measuring starts
- * at the first scrape, because it costs timers and a performance observer.
+ * The default metrics of the Prometheus client, which all nodes of a process share. Measuring
+ * starts at the first scrape, because it costs timers and a performance observer.
  */
 export function processMetrics(): Promise<string> {
   scrape ??= collect().finally(() => {

@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { buffer, text } from 'node:stream/consumers'
-import { afterAll, expect, onTestFinished, test, vi } from 'vitest'
+import { afterAll, expect, onTestFinished, test } from 'vitest'
 import { ReadCache } from '../../../src/cli/backup/archive/read-cache.ts'
 import { openS3Store } from '../../../src/cli/backup/archive/s3-store.ts'
 import { formatXml } from '../../../src/interfaces/s3/xml.ts'
@@ -98,8 +98,8 @@ test.each<[string, (server: Roles) => void]>([
   [
     'AssumeRoleWithWebIdentity',
     ({ write }) => {
-      vi.stubEnv('AWS_ROLE_ARN', ROLE)
-      vi.stubEnv('AWS_WEB_IDENTITY_TOKEN_FILE', write('token', 'of the pod'))
+      process.env.AWS_ROLE_ARN = ROLE
+      process.env.AWS_WEB_IDENTITY_TOKEN_FILE = write('token', 'of the pod')
     }
   ],
   [
@@ -109,7 +109,12 @@ test.each<[string, (server: Roles) => void]>([
       write('credentials', '[user]\naws_access_key_id = a\naws_secret_access_key = b')
     }
   ],
-  ['container', ({ url }) => vi.stubEnv('AWS_CONTAINER_CREDENTIALS_FULL_URI', `${url}/container`)]
+  [
+    'container',
+    ({ url }) => {
+      process.env.AWS_CONTAINER_CREDENTIALS_FULL_URI = `${url}/container`
+    }
+  ]
 ])('the keys of a role come once from %s', async (grant, configure) => {
   const server = await serveRoles()
   configure(server)
@@ -122,11 +127,13 @@ test.each([
   [{}, 'check the AWS keys, profile or role'],
   [{ ...KEYS, AWS_USE_FIPS_ENDPOINT: 'true' }, 'cannot be combined with FIPS']
 ])('%j fails before a request', async (settings, message) => {
-  const listener = vi.fn()
-  const deleting = expect((await storeOf(listener, settings)).delete('full/a')).rejects
+  let requests = 0
+  const deleting = expect(
+    (await storeOf((_, reply) => reply.end(`${requests++}`), settings)).delete('full/a')
+  ).rejects
   await deleting.toMatchObject({ code: 'invalid_argument' })
   await deleting.toThrow(message)
-  expect(listener).not.toHaveBeenCalled()
+  expect(requests).toBe(0)
 })
 
 test('a write is conditional, and has only a checksum that every server knows', async () => {
@@ -148,7 +155,7 @@ test('a server with a CA of its own needs AWS_CA_BUNDLE', async () => {
   const AWS_ENDPOINT_URL = `https://127.0.0.1:${(server.address() as AddressInfo).port}`
   const write = useAwsEnvironment({ ...KEYS, AWS_ENDPOINT_URL, AWS_MAX_ATTEMPTS: '1' })
   await expect((await openStore()).delete('full/a')).rejects.toThrow('in AWS_CA_BUNDLE')
-  vi.stubEnv('AWS_CA_BUNDLE', write('ca.pem', cert))
+  process.env.AWS_CA_BUNDLE = write('ca.pem', cert)
   await (await openStore()).delete('full/a')
 })
 

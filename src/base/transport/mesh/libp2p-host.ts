@@ -104,7 +104,8 @@ export async function openHost(options: HostOptions): Promise<Host> {
 
 /**
  * The initial window keeps its default, because both sides must agree on it. The maximum window
- * also limits a frame, and must stay below the read buffer limit, or a pause would abort the stream.
+ * also limits a frame, and must stay below the read buffer limit, or a pause would abort the
+ * stream.
  */
 function createMuxer(): ReturnType<typeof yamux> {
   return yamux({

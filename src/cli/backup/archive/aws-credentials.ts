@@ -1,6 +1,7 @@
 import { env } from 'node:process'
 import { fromIni } from '@aws-sdk/credential-provider-ini'
 import { defaultProvider } from '@aws-sdk/credential-provider-node'
+import type { TimeDeps } from '../../../base/platform/clock.ts'
 import { InvalidOptions } from '../../../node/options.ts'
 import type { AwsSettings } from './aws-settings.ts'
 
@@ -18,23 +19,21 @@ const RELOAD_MS = 60_000
 const LOAD_MS_MAX = 60_000
 
 /** Throws InvalidOptions. */
-export function credentialsOf(settings: AwsSettings): Credentials {
+export function credentialsOf(settings: AwsSettings, { clock, timers }: TimeDeps): Credentials {
   let source = sourceOf(settings)
-  let reloadAt = Date.now() + RELOAD_MS
+  let reloadAt = clock.monotonic() + RELOAD_MS
   const forget = (): void => {
     source = sourceOf(settings)
-    reloadAt = Date.now() + RELOAD_MS
+    reloadAt = clock.monotonic() + RELOAD_MS
   }
   const provider: Provider = async (caller) => {
-    if (Date.now() >= reloadAt) forget()
+    if (clock.monotonic() >= reloadAt) forget()
     const late = Promise.withResolvers<never>()
-    const timer = setTimeout(() => {
+    const cancel = timers.after(LOAD_MS_MAX, () => {
       forget()
       late.reject(new Error(`no AWS credentials have arrived within ${LOAD_MS_MAX / 1_000} s`))
-    }, LOAD_MS_MAX).unref()
-    const keys = await Promise.race([source(caller), late.promise]).finally(() =>
-      clearTimeout(timer)
-    )
+    })
+    const keys = await Promise.race([source(caller), late.promise]).finally(cancel)
     if (keys.expiration !== undefined) reloadAt = Number.POSITIVE_INFINITY
     return keys
   }

@@ -4,6 +4,7 @@ import { Readable } from 'node:stream'
 import { S3 } from '@aws-sdk/client-s3'
 import { NodeHttpHandler } from '@smithy/node-http-handler'
 import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
+import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { failure } from '../../../base/protocol/errors.ts'
 import { transferMsMax } from '../../../base/protocol/limits.ts'
 import { StoreError } from '../../../layers/archive/store.ts'
@@ -39,7 +40,7 @@ export class S3Client {
   /** Throws InvalidOptions. */
   constructor(settings: AwsSettings) {
     this.#settings = settings
-    this.#credentials = credentialsOf(settings)
+    this.#credentials = credentialsOf(settings, { clock: realClock, timers: realTimers })
     this.#sdk = new S3({
       ...settings.client,
       credentials: this.#credentials.provider,

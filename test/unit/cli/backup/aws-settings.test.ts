@@ -1,10 +1,12 @@
-import { expect, onTestFinished, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
+import { realClock, realTimers } from '../../../../src/base/platform/system.ts'
 import { credentialsOf } from '../../../../src/cli/backup/archive/aws-credentials.ts'
 import { readAwsSettings } from '../../../../src/cli/backup/archive/aws-settings.ts'
 import { useAwsEnvironment } from '../../../support/aws-environment.ts'
 
 // These functions only read settings, and send no request.
 
+const PROCESS_KEYS = `"AccessKeyId":"'$$'","SecretAccessKey":"s","Expiration":"'$END'"`
 const CONFIG = `# a comment
 [default]
 region = eu-west-1 ; another
@@ -21,7 +23,7 @@ endpoint_url = http://bare.test
 [profile lost]
 services = absent
 [profile process]
-credential_process = echo '{"Version":1,"AccessKeyId":"'$$'","SecretAccessKey":"s","Expiration":"'$END'"}'
+credential_process = echo '{"Version":1,${PROCESS_KEYS}}'
 [profile failing]
 credential_process = sh -c "echo the vault is sealed >&2 && false"
 [profile hanging]
@@ -37,12 +39,11 @@ function useSettings(variables: Record<string, string> = {}) {
   return write
 }
 
-const openProvider = async () => credentialsOf(await readAwsSettings()).provider
+let nowMs = 0
+const clock = { ...realClock, monotonic: () => nowMs }
 
-function useFakeTime(...toFake: ('Date' | 'setTimeout')[]): void {
-  vi.useFakeTimers({ toFake })
-  onTestFinished(() => void vi.useRealTimers())
-}
+const openProvider = async (timers = realTimers) =>
+  credentialsOf(await readAwsSettings(), { clock, timers }).provider
 
 const LOCAL = { AWS_PROFILE: 'local' }
 
@@ -87,7 +88,6 @@ test('keys in the environment replace those of a profile, and its session token'
 
 test('the keys of a profile are read again after a minute', async () => {
   const write = useSettings()
-  useFakeTime('Date')
   const load = await openProvider()
   expect(await load()).toMatchObject({
     accessKeyId: 'a',
@@ -96,21 +96,24 @@ test('the keys of a profile are read again after a minute', async () => {
   })
   write('credentials', keysFile('b'))
   expect((await load()).accessKeyId).toBe('a')
-  vi.advanceTimersByTime(60_000)
+  nowMs += 60_000
   expect((await load()).accessKeyId).toBe('b')
 })
 
-test('the keys of a process are kept until they expire', async () => {
-  const END = new Date(Date.now() + 3_600_000).toISOString()
-  useSettings({ END, AWS_PROFILE: 'process' })
-  useFakeTime('Date')
-  const load = await openProvider()
-  const { accessKeyId } = await load()
-  vi.advanceTimersByTime(30 * 60_000)
-  expect((await load()).accessKeyId).toBe(accessKeyId)
-  vi.advanceTimersByTime(29 * 60_000)
-  expect((await load()).accessKeyId).not.toBe(accessKeyId)
-})
+test.each([
+  ['in an hour', 60, 1],
+  ['in a minute', 1, 2]
+])(
+  'keys of a process that expire %s are loaded again only if that is soon',
+  async (_, minutes, runs) => {
+    const END = new Date(Date.now() + minutes * 60_000).toISOString()
+    useSettings({ END, AWS_PROFILE: 'process' })
+    const load = await openProvider()
+    const first = await load()
+    nowMs += 60_000
+    expect(new Set([first.accessKeyId, (await load()).accessKeyId]).size).toBe(runs)
+  }
+)
 
 test('the error of a credential process is reported', async () => {
   useSettings({ AWS_PROFILE: 'failing' })
@@ -119,8 +122,6 @@ test('the error of a credential process is reported', async () => {
 
 test('a credential process has a minute', async () => {
   useSettings({ AWS_PROFILE: 'hanging' })
-  useFakeTime('setTimeout')
-  const loading = (await openProvider())()
-  vi.advanceTimersByTime(60_000)
-  await expect(loading).rejects.toThrow('no AWS credentials have arrived within 60 s')
+  const load = await openProvider({ ...realTimers, after: (_, run) => realTimers.after(0, run) })
+  await expect(load()).rejects.toThrow('no AWS credentials have arrived within 60 s')
 })

@@ -94,7 +94,7 @@ test('a window that arrives within a part of a round trip grows, up to its limit
   expect(stream.recvWindow).toBe(stream.maxStreamWindowSize)
 })
 
-test('a full window causes several updates, without which a long link cannot be measured', async () => {
+test('a full window causes several updates, which measure a long link', async () => {
   const { stream } = await openStream()
   stream.getRTT = () => -1
   fitWindowToLink(stream, true)
