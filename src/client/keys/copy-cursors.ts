@@ -1,5 +1,4 @@
 import { cursorKeyOf } from '../../base/protocol/copy-target.ts'
-import { invalid } from '../../base/protocol/errors.ts'
 import type { KeyMesh } from '../api/api.ts'
 import type { CallOptions } from '../api/key-api.ts'
 import { internalsOf } from '../calls/internals.ts'
@@ -43,20 +42,4 @@ export async function isCopiedStore<V>(store: KeyMesh<V>, call: CallOptions): Pr
   const prefix = namespace.fullKey(MARKER).subarray(0, -MARKER.length)
   const reader = { context, timeoutMs: call.timeout ?? timeoutMs, signal: call.signal }
   return (await findCopyCursor(reader, prefix)) !== undefined
-}
-
-/**
- * Refuses work that derives keys from a copied store. The copier would not maintain them, and an
- * incomplete copy looks damaged.
- */
-export async function refuseInCopy<V>(
-  store: KeyMesh<V>,
-  advice: string,
-  call: CallOptions
-): Promise<void> {
-  if (!(await isCopiedStore(store, call))) return
-  throw invalid(
-    `the store is the target of "keymesh copy", so ${advice}. If the copy has ended, first ` +
-      'delete its cursor below ".copy/"'
-  )
 }

@@ -1,7 +1,7 @@
 import type { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { hasCode } from '../../client/calls/promises.ts'
-import { isCopiedStore, refuseInCopy } from '../../client/keys/copy-cursors.ts'
+import { isCopiedStore } from '../../client/keys/copy-cursors.ts'
 import { Backfill } from './backfill.ts'
 import {
   checkCompatible,
@@ -63,11 +63,10 @@ export async function migrateUnlessCopied(
   checkCompatible(table.name, descriptor, definition)
   const due = definition.indexes.find(({ name }) => indexNamed(descriptor, name)?.state !== 'ready')
   const isIncomplete = needsCompletion(descriptor, definition)
-  if (due !== undefined) {
-    const advice = `build the index ${due.name} in its source, or open it with migrate: false`
-    await refuseInCopy(store, advice, options)
-  } else if (!isIncomplete && !extendDescriptor(descriptor, definition)) return
-  else if (await isCopiedStore(store, options)) return
+  if (due === undefined) {
+    if (!isIncomplete && !extendDescriptor(descriptor, definition)) return
+    if (await isCopiedStore(store, options)) return
+  }
   // This precedes the builds, which then index the completed rows and find their duplicates.
   if (isIncomplete) await completeRows(open, definition, options)
   await migrate(table, definition, options)

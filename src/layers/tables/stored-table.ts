@@ -47,7 +47,7 @@ export class StoredTable {
     store: Store,
     name: string,
     options: CallOptions,
-    initial?: () => Descriptor | Promise<Descriptor>
+    initial?: () => Descriptor
   ): Promise<StoredTable> {
     const reader = readerOf(store, options)
     for (let wasMissing = false; ; wasMissing = true) {
@@ -58,7 +58,7 @@ export class StoredTable {
         return table
       }
       if (initial === undefined) throw noSuchTable(name)
-      await create(store, name, await initial(), options)
+      await create(store, name, initial(), options)
     }
   }
 

@@ -2,15 +2,8 @@ import { assert } from '../../base/platform/assert.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'
-import { refuseInCopy } from '../../client/keys/copy-cursors.ts'
 import { outsideTransactions } from '../../client/operations/callback-context.ts'
-import {
-  checkCompatible,
-  type Descriptor,
-  descriptorKey,
-  initialDescriptor,
-  type Store
-} from './catalogue.ts'
+import { checkCompatible, descriptorKey, initialDescriptor, type Store } from './catalogue.ts'
 import type { Definition } from './definition.ts'
 import { migrateUnlessCopied } from './migration.ts'
 import { Opening } from './opening.ts'
@@ -56,7 +49,7 @@ export class TableOpener {
   async open(options: CallOptions): Promise<RowFeeds> {
     if (this.#feeds !== undefined) return this.#feeds
     const { name, definition } = this
-    const initial = this.mode === 'create' ? () => this.#newDescriptor(options) : undefined
+    const initial = this.mode === 'create' ? () => initialDescriptor(name, definition) : undefined
     const table = await outsideTransactions(() =>
       StoredTable.open(this.store, name, options, initial)
     )
@@ -105,11 +98,6 @@ export class TableOpener {
     await table.reload(readerOf(this.store, {}))
     checkCompatible(this.name, table.descriptor, this.definition)
     if (this.mode === 'create') await migrateUnlessCopied(feeds.open, this.definition, {})
-  }
-
-  async #newDescriptor(options: CallOptions): Promise<Descriptor> {
-    await refuseInCopy(this.store, `create the table ${this.name} in its source`, options)
-    return initialDescriptor(this.name, this.definition)
   }
 
   async #watchCatalogue(options: CallOptions): Promise<void> {
