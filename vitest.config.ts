@@ -1,17 +1,22 @@
-import { defineConfig } from 'vitest/config'
-import { ProgressReporter, STEP_VARIABLE } from './test/report/progress.ts'
+import { join } from 'node:path'
+import { defineConfig, type TestUserConfig } from 'vitest/config'
+import { countsReporter } from './test/counts-reporter.ts'
 import { IS_LONG, scaled } from './test/scale.ts'
-import { LENGTHS_VARIABLE, type Length, suiteOf, testFiles } from './test/test-files.ts'
 
-/** Removes a variable that test/run.ts has set, so that the programs of a test do not inherit it. */
-function takeVariable(name: string): string | undefined {
-  const value = process.env[name]
-  delete process.env[name]
-  return value
+// A project is named LENGTH:KIND, as in `short:simulation` (docs/contributing/testing.md).
+
+/** Long files take hours together, so they run only under `test:long` or when they are named. */
+const INCLUDES_LONG_FILES = IS_LONG || process.argv.some((word) => word.includes('.long'))
+
+const FILES = {
+  short: '!(*.slow|*.long).test.ts',
+  slow: '*.slow.test.ts',
+  long: '*.long.test.ts'
 }
+type Length = keyof typeof FILES
 
-/** The suites that contain fast-check properties. */
-const WITH_PROPERTIES = ['unit', 'fuzz']
+/** Each long file of these folders loads two cores fully, or limits the latency of calls. */
+const EXCLUSIVE = ['mutants', 'simulation/seeds', 'processes/{flow-control,runtime,torture}']
 
 /**
  * Node.js loads these files itself, which takes much less CPU time than Vite's transform, also when
@@ -20,55 +25,72 @@ const WITH_PROPERTIES = ['unit', 'fuzz']
 const UNTRANSFORMED =
   /^(?!.*\/(node_modules|cli|docs)\/|.*\.test\.ts$).*\/(src|test|bench|cluster|dist)\//
 
-/** A long file also runs, with the short counts, if the command names it. Mutants rely on that. */
-const INCLUDES_LONG_FILES = IS_LONG || process.argv.some((word) => word.includes('.long'))
+// Hundreds of workers and nodes load the same modules.
+process.env.NODE_COMPILE_CACHE ??= join(import.meta.dirname, 'node_modules/.cache/compiled')
 
-const LENGTHS =
-  takeVariable(LENGTHS_VARIABLE) ?? (INCLUDES_LONG_FILES ? 'short,slow,long' : 'short,slow')
-const FILES = Map.groupBy(testFiles(...(LENGTHS.split(',') as Length[])), suiteOf)
-const STEP = takeVariable(STEP_VARIABLE)
+const filesIn = (folders: readonly string[], length: Length): string[] =>
+  folders.map((folder) => `test/${folder}/**/${FILES[length]}`)
 
-/** One project per kind of test (docs/contributing/testing.md). */
-const suite = (name: string, testTimeout: number) => ({
-  test: {
-    name,
-    include: FILES.get(name) ?? [],
-    testTimeout,
-    hookTimeout: testTimeout,
-    // Files share a process, because loading the modules takes longer than most tests. Long process
-    // tests do not, since some measure their own memory.
-    isolate: IS_LONG && name === 'processes',
-    // A larger young generation saves collections, and a later TurboFan saves compilations.
-    execArgv: ['--max-semi-space-size=64', '--invocation-count-for-turbofan=40000'],
-    env: { KEYMESH_WARM_UP: 'off' },
-    server: { deps: { external: [UNTRANSFORMED] } },
-    setupFiles: [
-      'test/load-hash.ts',
-      'test/worker-setup.ts',
-      ...(WITH_PROPERTIES.includes(name) ? ['test/property-seed.ts'] : [])
-    ]
-  }
-})
+const COMMON: TestUserConfig = {
+  exclude: filesIn(EXCLUSIVE, 'long'),
+  // Files share a process, because loading the modules takes longer than most tests.
+  isolate: false,
+  // A larger young generation saves collections, and a later TurboFan saves compilations.
+  execArgv: ['--max-semi-space-size=64', '--invocation-count-for-turbofan=40000'],
+  env: { KEYMESH_WARM_UP: 'off' },
+  server: { deps: { external: [UNTRANSFORMED] } },
+  setupFiles: ['test/worker-setup.ts']
+}
 
-/** Real nodes can be slow on a busy machine. */
-const POLL = { timeout: 30_000 }
+const timeouts = (ms: number) => ({ testTimeout: ms, hookTimeout: ms })
+
+const MODULES: TestUserConfig = {
+  ...COMMON,
+  // TEST_FUZZ multiplies the number of runs.
+  ...timeouts(scaled(60_000, 300_000) * Number(process.env.TEST_FUZZ ?? 1)),
+  setupFiles: ['test/worker-setup.ts', 'test/property-seed.ts']
+}
+
+const SIMULATION: TestUserConfig = { ...COMMON, ...timeouts(300_000) }
+
+const PROCESSES: TestUserConfig = {
+  ...COMMON,
+  ...timeouts(120_000),
+  // Some long tests measure the memory of their own process.
+  isolate: IS_LONG,
+  // Real nodes can be slow on a busy machine.
+  expect: { poll: { timeout: 30_000 } }
+}
+
+function projectsOf(length: Length): TestUserConfig[] {
+  const modules = ['!(simulation|processes)']
+  return [
+    { ...SIMULATION, name: `${length}:simulation`, include: filesIn(['simulation'], length) },
+    { ...PROCESSES, name: `${length}:processes`, include: filesIn(['processes'], length) },
+    { ...MODULES, name: `${length}:modules`, include: filesIn(modules, length) }
+  ]
+}
+
+const exclusiveProject: TestUserConfig = {
+  ...PROCESSES,
+  name: 'long:exclusive',
+  include: filesIn(EXCLUSIVE, 'long'),
+  exclude: [],
+  maxWorkers: 1,
+  sequence: { groupOrder: 1 }
+}
+
+const projects = [
+  ...projectsOf('short'),
+  ...projectsOf('slow'),
+  ...(INCLUDES_LONG_FILES ? [...projectsOf('long'), exclusiveProject] : [])
+]
 
 export default defineConfig({
   test: {
     pool: 'forks',
     maxWorkers: 2,
-    ...(STEP === undefined ? {} : { reporters: ['dot', 'json', new ProgressReporter(STEP)] }),
-    projects: [
-      suite('tidy', 60_000),
-      suite('ci', 20_000),
-      suite('unit', scaled(20_000, 120_000)),
-      suite('scenario', 20_000),
-      suite('model', scaled(60_000, 300_000)),
-      suite('contract', 30_000),
-      // TEST_FUZZ multiplies the number of runs.
-      suite('fuzz', 60_000 * Number(process.env.TEST_FUZZ ?? 1)),
-      suite('simulation', 300_000),
-      { test: { ...suite('processes', 120_000).test, expect: { poll: POLL } } }
-    ]
+    reporters: ['default', countsReporter],
+    projects: projects.map((test) => ({ extends: false, test }))
   }
 })

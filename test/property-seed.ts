@@ -1,6 +1,6 @@
 import * as fc from 'fast-check'
 
-// Vitest runs this before each file of the unit and fuzz suites. TEST_FUZZ selects random seeds,
+// Vitest runs this before each file of the projects `modules`. TEST_FUZZ selects random seeds,
 // and TEST_FUZZ_SEED replays a reported one.
 const { TEST_FUZZ, TEST_FUZZ_SEED } = process.env
 

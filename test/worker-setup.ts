@@ -1,7 +1,11 @@
 import { flushCompileCache } from 'node:module'
 import { afterAll, chai } from 'vitest'
+import { loadHash } from '../src/base/protocol/partitioning.ts'
 
 // Vitest runs this before each test file.
+
+// Tests use the modules that `connect` and `createNode` prepare.
+await loadHash()
 
 // Chai's proxies take a third of the time of an `expect`. They only report misspelled matchers,
 // which the type check does too.

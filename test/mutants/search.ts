@@ -3,34 +3,31 @@ import { loadHash } from '../../src/base/protocol/partitioning.ts'
 import { runLockSeed } from '../simulation/harness/lock-seed.ts'
 import { runSeed } from '../simulation/harness/seed.ts'
 
-await loadHash()
+// `node test/mutants/search.ts --from K --seeds N [--locks]` runs seeds K, K+1, … until one fails.
+// It prints that failure as JSON, or `null`.
 
-// `node test/mutants/search.ts --from K --seeds N --seconds S [--locks]` runs seeds K, K+1, … until
-// one fails or it has used S seconds of CPU time, and prints one line of JSON.
+export interface Failure {
+  readonly seed: number
+  readonly message: string
+}
 
 /** How long faults are injected in each seed, in simulated time. */
 const CHAOS_MS = 4_000
 
+function findFailure(from: number, count: number, usesLocks: boolean): Failure | null {
+  for (let seed = from; seed < from + count; seed++) {
+    const { failure } = usesLocks ? runLockSeed(String(seed)) : runSeed(String(seed), CHAOS_MS)
+    if (failure !== undefined) return { seed, message: failure }
+  }
+  return null
+}
+
 const { values } = parseArgs({
   options: {
     from: { type: 'string', default: '1' },
-    seeds: { type: 'string', default: '500' },
-    seconds: { type: 'string', default: '600' },
+    seeds: { type: 'string', default: '1' },
     locks: { type: 'boolean', default: false }
   }
 })
-
-let seedCount = 0
-let simulatedMs = 0
-let failure: { seed: number; message: string } | undefined
-const from = Number(values.from)
-const isTimeUp = (): boolean => process.cpuUsage().user > Number(values.seconds) * 1e6
-for (let seed = from; seed < from + Number(values.seeds) && !isTimeUp(); seed++) {
-  const report = values.locks ? runLockSeed(String(seed)) : runSeed(String(seed), CHAOS_MS)
-  seedCount++
-  simulatedMs += report.simulatedMs
-  if (report.failure === undefined) continue
-  failure = { seed, message: report.failure }
-  break
-}
-console.log(JSON.stringify({ seedCount, simulatedMs, failure }))
+await loadHash()
+console.log(JSON.stringify(findFailure(Number(values.from), Number(values.seeds), values.locks)))

@@ -14,7 +14,7 @@ export interface Options {
 const MEGABYTES = { long: 2_000, short: 70, min: 10, max: 100_000 }
 const OWN_CHECKOUT = resolve(fileURLToPath(new URL('../..', import.meta.url)))
 
-export const HELP = `npm test -- real-size [options]
+export const HELP = `node test/real-size/run.ts [options]
   --seed TEXT        determines the values, and the order of the faults and of each writer's calls
   --megabytes ${MEGABYTES.long}   how much to write, before replication
   --short            two nodes, few faults, small LevelDB buffers and ${MEGABYTES.short} MB
@@ -48,7 +48,7 @@ export function replayCommand({ seed, megabytes, isShort, checkout }: Options): 
   const args = ['--seed', seed, '--megabytes', String(megabytes)]
   if (isShort) args.push('--short')
   if (checkout !== OWN_CHECKOUT) args.push('--checkout', checkout)
-  return `npm test -- real-size ${args.map(quote).join(' ')}`
+  return `node test/real-size/run.ts ${args.map(quote).join(' ')}`
 }
 
 const quote = (word: string): string =>

@@ -3,8 +3,8 @@ import { runInSandbox } from '../../cluster/sandbox.ts'
 import { HELP, parseOptions } from './options.ts'
 import { testRealSize } from './real-size.ts'
 
-// `npm test -- real-size` rewrites and deletes gigabytes on real nodes under faults, and compares
-// every result with an exact model.
+// Rewrites and deletes gigabytes on real nodes under faults, and compares every result with an
+// exact model.
 
 const options = parseCommandLine(parseOptions, HELP)
 if (options !== undefined) {

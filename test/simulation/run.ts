@@ -1,7 +1,5 @@
 import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
 import { loadHash } from '../../src/base/protocol/partitioning.ts'
-import { reportFacts } from '../report/facts.ts'
-import { spreadLines, spreadOf } from '../report/spread.ts'
 import { PLACEMENT_NAMES } from '../support/simulation/simulated-cluster.ts'
 import { HISTORY_MODES } from './faults/history.ts'
 import { ProbeCoverage } from './harness/probe-coverage.ts'
@@ -132,7 +130,6 @@ class Campaign {
     const simulatedMs = sum((one) => one.simulatedMs)
     const faults = sum((one) => one.faults)
     const operations = sum((one) => one.operations)
-    const clusters = spreadOf(reports.map(({ cluster }) => cluster))
     const kinds = new Set(reports.flatMap(({ compared }) => Object.keys(compared)))
     const { missed, unknown } = this.#coverage
     const badProbes = this.#probes.demandsAll ? missed.length + unknown.length : 0
@@ -146,16 +143,27 @@ class Campaign {
         `${operations} operations checked`,
         `${sum((one) => one.ok)} answered, ${sum((one) => one.unknown)} unknown`,
         ...[...kinds].map((kind) => `  compared ${sum((one) => one.compared[kind] ?? 0)} ${kind}`),
-        ...spreadLines(clusters).map((line) => `  ${line}`),
+        ...describeClusters(reports).map((line) => `  ${line}`),
         ...this.#coverage.report(this.#probes.countsAll),
         `${((performance.now() - this.#began) / 1_000).toFixed(1)} s`
       ].join('\n')
     )
-    reportFacts({ seeds: reports.length, simulatedMs, faults, operations, clusters })
-    // `npm test` reads its counts from this line.
     console.log(`${reports.length - failure} passed, ${bad} failed`)
     return bad === 0 && reports.length >= count ? 0 : 1
   }
+}
+
+/** Returns a line for each parameter of the clusters: how many seeds drew each of its values. */
+function describeClusters(reports: readonly SeedReport[]): string[] {
+  const draws = reports.flatMap(({ cluster }) => Object.entries(cluster))
+  return Array.from(
+    Map.groupBy(draws, ([name]) => name),
+    ([name, own]) => {
+      const byValue = Map.groupBy(own, ([, value]) => value)
+      const counts = Array.from(byValue, ([value, seeds]) => `${value} in ${seeds.length}`)
+      return `${name}: ${counts.sort().join(', ')}`
+    }
+  )
 }
 
 const options = parseCommandLine(parseOptions, HELP)

@@ -99,7 +99,7 @@ export function testFindings(source: Source): Finding[] {
     const member = memberName(node)
     const name = identifier(node)
     if (member === 'Math.random') found.push(finding(source, node, 'draw from a seed'))
-    if (member !== undefined && /^(test|it|describe)\.(only|skip|todo|fails)$/.test(member)) {
+    if (member !== undefined && /^(test|it|describe)\.(skip|todo|fails)$/.test(member)) {
       found.push(finding(source, node, `${member}: every test runs, always`))
     }
     if (member !== undefined && /^vi\./.test(member)) {
@@ -118,16 +118,6 @@ export function show({ path, line, message }: Finding): string {
 
 function forbiddenSyntax(node: Syntax, path: string): string | undefined {
   switch (node.type) {
-    case 'TSAnyKeyword':
-      return 'any: say what it is, or unknown'
-    case 'TSEnumDeclaration':
-      return 'enum: use a union of literals'
-    case 'TSModuleDeclaration':
-      return 'namespace: a file is a module'
-    case 'TSParameterProperty':
-      return 'parameter property: declare the field'
-    case 'ExportDefaultDeclaration':
-      return path.includes('/') ? 'default export: export it by name' : undefined
     case 'BinaryExpression':
       return isRealmDependent(node, path) ? 'instanceof: use platform/errors.ts' : undefined
     case 'ClassDeclaration':

@@ -123,8 +123,6 @@ test('the pages and sections that messages, comments and alerts name exist', () 
 test.each([
   ['docs/deployment.md', undefined],
   ['docs/errors.md', undefined],
-  ['docs/metrics.md', undefined],
-  ['docs/operations.md', 'The data directory'],
   ['docs/repairing-a-cluster.md', 'Restoring disk snapshots'],
   ['docs/standby.md', undefined]
 ])('%s, which a release names, still exists', (path, heading) => {

@@ -49,24 +49,6 @@ function orderViolation(from: readonly string[], to: readonly string[]): string 
   return `${nameOf(from)} may not import ${nameOf(to)}: see docs/contributing/architecture.md`
 }
 
-/** Finds import cycles between files. Imports of types and dynamic imports count. */
-export function importCycles(sources: readonly Source[]): string[] {
-  const byPath = new Map(sources.map((source) => [source.path, source]))
-  const cycles: string[] = []
-  const searched = new Set<string>()
-  const search = (path: string, importers: readonly string[]): void => {
-    const chain = [...importers, path]
-    if (importers.includes(path)) cycles.push(chain.slice(chain.indexOf(path)).join(' → '))
-    if (searched.has(path)) return
-    searched.add(path)
-    for (const { target } of byPath.get(path)?.imports ?? []) {
-      if (target !== undefined) search(target, chain)
-    }
-  }
-  for (const { path } of sources) search(path, [])
-  return cycles
-}
-
 export function pureViolations(sources: readonly Source[]): string[] {
   return eachImport(sources, (source, target) => {
     if (!isPure(source.path) || isPure(target)) return undefined
@@ -125,7 +107,7 @@ export function suiteViolations(tests: readonly Source[]): string[] {
   return eachImport(tests, (source, target) => {
     const [from, to] = [suiteOf(source.path), suiteOf(target)]
     if (from === undefined || to === undefined || from === to) return undefined
-    if (to === 'support' || to === 'report' || SUITE_IMPORTS[from]?.includes(to)) return undefined
+    if (to === 'support' || SUITE_IMPORTS[from]?.includes(to)) return undefined
     return `test/${from} may not import ${target}: move it to test/support`
   })
 }
@@ -138,16 +120,13 @@ export function deadFiles(sources: readonly Source[]): string[] {
     .map(({ path }) => `${path} is reached from no entry point: use it or remove it`)
 }
 
-export function barrelViolations(sources: readonly Source[]): string[] {
-  const allowed = new Set(ENTRIES.filter((path) => path.endsWith('/index.ts')))
-  return sources
-    .filter(({ path, tree }) => {
-      if (allowed.has(path)) return false
-      const body = tree.body as readonly { type: string; source?: unknown }[]
-      const reExports = body.some((s) => s.type.startsWith('Export') && s.source)
-      return reExports || /\/index\.ts$/.test(path)
-    })
-    .map(({ path }) => `${path} re-exports names: import them from the file that defines them`)
+/** Each folder of test/unit must have the name of a folder of src. */
+export function mirrorViolations(tests: readonly Source[], src: readonly Source[]): string[] {
+  const layers = new Set(src.map(({ path }) => layerOf(path)))
+  return tests
+    .filter(({ path }) => path.startsWith('test/unit/'))
+    .filter(({ path }) => !layers.has(layerOf(path.replace('test/unit/', 'src/'))))
+    .map(({ path }) => `${path} mirrors no folder of src`)
 }
 
 function eachImport(

@@ -107,7 +107,6 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
 
 /** The folders of test whose programs each other folder checks or runs. */
 export const SUITE_IMPORTS: Readonly<Record<string, readonly string[]>> = {
-  ci: ['mutants'],
   mutants: ['simulation'],
   processes: ['docs', 'real-size', 'torture'],
   'real-size': ['torture'],

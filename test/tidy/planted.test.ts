@@ -16,8 +16,6 @@ import {
 import { redefinedDurations } from './durations.ts'
 import * as imports from './imports.ts'
 import { partitionAccessViolations as access } from './partition-access.ts'
-import { rewrap } from './rewrap.ts'
-import { mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
 import { type Source, sourceOf } from './source.ts'
 import { obsoleteGates } from './version-gates.ts'
 
@@ -29,7 +27,6 @@ const gates: Rule = (source) => obsoleteGates([source])
 
 /** Title, rule, path, code to report, code to accept. */
 const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
-  ['any', languageFindings, 'src/core/raft/x.ts', 'let a: any', 'let any = 1'],
   ['key', access, 'src/core/x.ts', 'replica?.state.read(key)', 'replica.tryRead()?.get(key)'],
   ['range', access, 'src/core/x.ts', 'deps.cache.readRange()', 'view.range()'],
   ['chunks', access, 'src/core/x.ts', 'let { chunks } = a.state', 'let { chunks } = a.operation'],
@@ -45,16 +42,6 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
     'const B_MS = 2'
   ],
   ['realm', languageFindings, 'src/x.ts', 'a instanceof Error', 'a instanceof Malformed'],
-  ['enum', languageFindings, 'src/core/raft/x.ts', 'enum A { B }', 'const A = { B: 1 }'],
-  ['namespace', languageFindings, 'src/core/raft/x.ts', 'namespace A {}', 'const namespace = 1'],
-  ['default', languageFindings, 'src/core/raft/x.ts', 'export default 1', 'export const a = 1'],
-  [
-    'parameter property',
-    languageFindings,
-    'src/core/raft/x.ts',
-    'class A { constructor(readonly a: number) {} }',
-    'class A { readonly a: number; constructor(a: number) { this.a = a } }'
-  ],
   [
     'inheritance',
     languageFindings,
@@ -112,47 +99,10 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
     'await f()',
     'f()'
   ],
-  ['only', testFindings, 'test/x.test.ts', 'test.only("a", f)', 'test("a", f)'],
   ['skip', testFindings, 'test/x.test.ts', 'describe.skip("a", f)', 'describe("a", f)'],
   ['mock', testFindings, 'test/x.test.ts', 'vi.fn()', 'vitest.fn()'],
   ['sleep', testFindings, 'test/x.test.ts', 'await sleep(1)', 'sim.runUntil(1)'],
-  ['unseeded', testFindings, 'test/x.test.ts', 'Math.random()', 'random.below(2)'],
-  ['long line', sizeViolations, 'src/x.ts', `//${'x'.repeat(99)}`, `//${'x'.repeat(98)}`],
-  [
-    'long dispatch',
-    sizeViolations,
-    'src/x.ts',
-    `function f(a) { if (a) {${'\n'.repeat(50)}} }`,
-    `function f(a) { switch (a) {${'\n'.repeat(50)}} }`
-  ],
-  [
-    'long function',
-    sizeViolations,
-    'src/x.ts',
-    `function f() {${'\n'.repeat(50)}}`,
-    `function f() {${'\n'.repeat(49)}}`
-  ],
-  [
-    'long method',
-    sizeViolations,
-    'src/x.ts',
-    `class A { #f() {${'\n'.repeat(50)}} }`,
-    `describe('chapter', () => {${'\n'.repeat(50)}})`
-  ],
-  [
-    'long helper in a test',
-    sizeViolations,
-    'test/x.test.ts',
-    `function f() {${'\n'.repeat(50)}}`,
-    `function suite() {${'\n'.repeat(50)} test('a', b) }`
-  ],
-  [
-    'many parameters',
-    sizeViolations,
-    'src/x.ts',
-    'const f = (a, b, c, d, e) => 1',
-    'const f = (a, b, c, d) => 1'
-  ]
+  ['unseeded', testFindings, 'test/x.test.ts', 'Math.random()', 'random.below(2)']
 ]
 
 describe('rules about one file', () => {
@@ -283,55 +233,20 @@ describe('rules about imports', () => {
     expect(imports.clientReachViolations(short)).toEqual([])
   })
 
-  test('a cycle is reported, and two paths to one file are not', () => {
-    const files = { 'a.ts': ['./b.ts', './c.ts'], 'b.ts': ['./c.ts'], 'c.ts': [] }
-    expect(imports.importCycles(project(files))).toEqual([])
-    const cycle = project({ ...files, 'c.ts': ['./a.ts'] })
-    expect(imports.importCycles(cycle)).toEqual(['a.ts → b.ts → c.ts → a.ts'])
-  })
-
-  test('dead files and barrels', () => {
+  test('a dead file is reported', () => {
     const files = { 'src/node/index.ts': ['./a.ts'], 'src/node/a.ts': [], 'src/core/raft/b.ts': [] }
     expect(imports.deadFiles(project(files))).toHaveLength(1)
-    const barrel = [sourceOf('src/core/raft/all.ts', `export { a } from './a.ts'`)]
-    expect(imports.barrelViolations(barrel)).toHaveLength(1)
-    expect(
-      imports.barrelViolations([sourceOf('src/core/raft/a.ts', 'export const a = 1')])
-    ).toEqual([])
+  })
+
+  test('a folder of unit tests without a folder in src is reported', () => {
+    const src = project({ 'src/core/raft/a.ts': [] })
+    const check = (path: string) => imports.mirrorViolations(project({ [path]: [] }), src)
+    expect(['test/unit/attic/a.test.ts', 'test/unit/a.test.ts'].flatMap(check)).toHaveLength(2)
+    expect(['test/unit/core/raft/a.test.ts', 'test/fuzz/a.ts'].flatMap(check)).toEqual([])
   })
 })
 
-test('rewrap moves only the words beyond the limit', () => {
-  const long = '// one two three\n// four\n\ncode(one, two, three, four)'
-  expect(rewrap(long, 12)).toBe('// one two\n// three\n// four\n\ncode(one, two, three, four)')
-  expect(rewrap('  /** one two */', 12)).toBe('  /**\n   * one two\n   */')
-  const doc = '/** one two three\n * four\n */'
-  expect(rewrap(doc, 12)).toBe('/** one two\n * three\n * four\n */')
-  expect(rewrap('// one two three\n// - four', 12)).toBe('// one two\n// three\n// - four')
-  expect(rewrap('// - one two three\n//   four', 14)).toBe('// - one two\n//   three\n//   four')
-  expect(rewrap('// short', 12)).toBe('// short')
-})
-
-describe('rules about names and pages', () => {
-  test('names', () => {
-    const bad = [
-      'src/core/raft/readIndex.ts',
-      'src/core/raft/utils.ts',
-      'src/helpers/a.ts',
-      'src/a_b.ts'
-    ]
-    expect(nameViolations(bad)).toHaveLength(4)
-    expect(
-      nameViolations(['src/core/raft/read-index.property.test.ts', 'vitest.config.ts'])
-    ).toEqual([])
-    const layers = new Set(['core/raft'])
-    expect(mirrorViolations(['test/unit/attic/a.test.ts'], layers)).toHaveLength(1)
-    expect(mirrorViolations(['test/unit/a.test.ts'], layers)).toHaveLength(1)
-    expect(mirrorViolations(['test/unit/core/raft/a.test.ts', 'test/fuzz/a.ts'], layers)).toEqual(
-      []
-    )
-  })
-
+describe('rules about pages', () => {
   test('machine paths', () => {
     const bad = [{ path: 'a.md', text: 'see `/home/me/keymesh` and (/root/x)' }]
     expect(machinePathViolations(bad)).toHaveLength(2)

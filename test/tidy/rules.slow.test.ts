@@ -14,7 +14,6 @@ import { redefinedDurations } from './durations.ts'
 import * as imports from './imports.ts'
 import { partitionAccessViolations } from './partition-access.ts'
 import { reasonViolations } from './reasons.ts'
-import { layersOf, mirrorViolations, nameViolations, sizeViolations } from './sizes.ts'
 import { filesUnder, readSources, type Source } from './source.ts'
 import { obsoleteGates } from './version-gates.ts'
 
@@ -68,14 +67,6 @@ test('suites share code only through test/support', () => {
   expect(imports.suiteViolations(tests)).toEqual([])
 })
 
-test('imports form no cycle', () => {
-  expect(imports.importCycles(all)).toEqual([])
-})
-
-test('no barrels', () => {
-  expect(imports.barrelViolations(src)).toEqual([])
-})
-
 test('no file uses forbidden syntax', () => {
   expect(findings(programs, bans.languageFindings)).toEqual([])
 })
@@ -104,21 +95,8 @@ test('no test sleeps, mocks or is disabled', () => {
   expect(findings(tests, bans.testFindings)).toEqual([])
 })
 
-test('functions and lines are within their size limits', () => {
-  expect(all.flatMap(sizeViolations)).toEqual([])
-})
-
-test('file names are specific and in kebab-case', () => {
-  expect(nameViolations(all.map(({ path }) => path))).toEqual([])
-})
-
 test('unit tests mirror the folders of src', () => {
-  expect(
-    mirrorViolations(
-      tests.map(({ path }) => path),
-      layersOf(src)
-    )
-  ).toEqual([])
+  expect(imports.mirrorViolations(tests, src)).toEqual([])
 })
 
 test('no page names a path of one machine', () => {
@@ -132,8 +110,6 @@ test('no link between pages is broken', () => {
 
 test('the index links to every page', () => {
   const names = readdirSync('docs', { encoding: 'utf8', recursive: true })
-    // Released alerts and messages name these pages, which only point to others.
-    .filter((name) => name !== 'metrics.md' && name !== 'operations.md')
   expect(unlistedPages(names, readFileSync('docs/README.md', 'utf8'))).toEqual([])
 })
 

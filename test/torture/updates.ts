@@ -17,11 +17,11 @@ import {
 } from '../support/processes/released.ts'
 import { OrderLoad } from './order-load.ts'
 
-// `npm test -- rolling-update` updates five released nodes one by one under load from a released
+// This test updates five released nodes one by one under load from a released
 // and a current client, rolls them back, and finally upgrades the cluster and turns history on. No
 // call may fail.
 
-const HELP = `npm test -- rolling-update [options]
+const HELP = `node test/torture/updates.ts [options]
   --rounds 2     number of updates with a rollback before the final update
   --calls 500    number of calls between two restarts
   --help

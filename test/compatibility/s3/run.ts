@@ -23,7 +23,8 @@ const READY_MS_MAX = 60_000
 const LINE_LENGTH_MAX = 240
 const HOST = '127.0.0.1'
 
-const HELP = `npm test -- s3 --source DIR [--python PROGRAM] [--only PATTERN] [--verbose]
+const HELP = `node test/compatibility/s3/run.ts
+  --source DIR [--python PROGRAM] [--only PATTERN] [--verbose]
 Runs the tests of ceph/s3-tests for the supported features against a new KeyMesh node.
 Fails if a test fails for no known reason, or if less than ${PERCENT_MIN} % of the tests pass.
   --source DIR       a checkout of https://github.com/ceph/s3-tests

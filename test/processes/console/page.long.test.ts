@@ -1,18 +1,10 @@
-import { existsSync } from 'node:fs'
 import { describe, test } from 'vitest'
-import { reportOmitted } from '../../report/facts.ts'
-import { CHROMIUM } from '../../support/processes/chromium.ts'
 import { NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
 import { expectText, link, region, useBrowser } from './console-page.ts'
 
 // One page in a real browser. The long tests of this folder cover all views.
 
-const hasBrowser = existsSync(CHROMIUM)
-if (!hasBrowser) {
-  reportOmitted(`the console in a browser: there is no ${CHROMIUM}; install it, or set CHROMIUM`)
-}
-
-describe.skipIf(!hasBrowser)('in a browser', () => {
+describe('in a browser', () => {
   const open = useBrowser()
 
   test('the console lists a key and shows its value', async () => {

@@ -14,8 +14,8 @@ import {
   releasedBuild
 } from '../../support/processes/released.ts'
 
-// Runs nodes, data and clients of the released builds together with the current build. `npm test --
-// rolling-update` tests a complete rolling update, a rollback and the cluster upgrade.
+// Runs nodes, data and clients of the released builds together with the current build.
+// test/torture/updates.ts tests a complete rolling update, a rollback and the cluster upgrade.
 
 const CURRENT = CURRENT_BUILD.module('client/index.js')
 

@@ -9,7 +9,6 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { Proxies } from '../../../cluster/proxies.ts'
 import { Sandbox } from '../../../cluster/sandbox.ts'
 import { seededRandom } from '../../../src/base/platform/random.ts'
-import { reportFacts } from '../../report/facts.ts'
 import { corruptFile } from '../../torture/faults/corruption.ts'
 import { restoreOldData } from '../../torture/faults/data-directories.ts'
 import type { Fault } from '../../torture/faults/fault.ts'
@@ -70,11 +69,9 @@ for (const fault of FAULTS) {
     }
     const report = await runner.run(fault.name, fault, random.fork(fault.name))
     reports.push(report)
-    const { ok, failed, unknown } = report.counts
-    reportFacts({ faults: report.injections, operations: ok + failed + unknown })
     expect(report.anomalies, faultLog.join('\n')).toEqual([])
     expect(report.injections).toBeGreaterThan(0)
-    expect(ok).toBeGreaterThan(100)
+    expect(report.counts.ok).toBeGreaterThan(100)
   })
 }
 

@@ -1,20 +1,17 @@
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
-import process from 'node:process'
-import { text } from 'node:stream/consumers'
-import { fileURLToPath } from 'node:url'
-import { expect, onTestFinished, test } from 'vitest'
+import { expect, test } from 'vitest'
+import { longTest } from '../../long-test.ts'
+import { expectSuccess } from '../../support/processes/script.ts'
 
-const RUN = fileURLToPath(new URL('../../real-size/run.ts', import.meta.url))
+const RUN = 'test/real-size/run.ts'
 
 test('all data equals the model after compactions, a move, a kill and a restore', async () => {
-  const child = spawn(process.execPath, ['--no-warnings', RUN, '--short'], { stdio: 'pipe' })
-  onTestFinished(() => void child.kill('SIGTERM'))
-  const [[code], ...output] = await Promise.all([
-    once(child, 'close'),
-    text(child.stdout),
-    text(child.stderr)
-  ])
-  expect(code, output.join('')).toBe(0)
-  expect(output[0]).toMatch(/^no anomaly in [1-9]\d{3,} reads of items/m)
+  expect(await expectSuccess([RUN, '--short'])).toMatch(
+    /^no anomaly in [1-9]\d{3,} reads of items/m
+  )
 }, 240_000)
+
+longTest(
+  'all data equals the model after gigabytes of writes under faults',
+  () => expectSuccess([RUN]),
+  25 * 60_000
+)

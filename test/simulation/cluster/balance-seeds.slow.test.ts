@@ -1,10 +1,9 @@
 import { test } from 'vitest'
-import { seeds } from '../../scale.ts'
+import { scaled, seeds } from '../../scale.ts'
 import { runBalanceSeed } from '../harness/balance-seed.ts'
 
 // Goal: with skewed and growing data, nodes become even despite random faults, and the moves end.
 
-// The long parts `balance` run more seeds.
-test.each(seeds(1))('balance seed %i', (seed) => {
+test.each(seeds(scaled(1, 100)))('balance seed %i', (seed) => {
   runBalanceSeed(seed)
 })

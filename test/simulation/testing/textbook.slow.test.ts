@@ -16,6 +16,6 @@ test.each(TEXTBOOK.slice(scaled(1, 0)))('the default faults expose $bug', async 
   await expect(search()).rejects.toMatchObject({ cause: expect.any(AssertionError) })
 })
 
-test.runIf(IS_LONG).each(seeds(3))('the corrected programs pass: seed %i', async (seed) => {
+test.runIf(IS_LONG).each(seeds(500))('the corrected programs pass: seed %i', async (seed) => {
   for (const { correct } of TEXTBOOK) await simulate({ seed, faults: 'all' }, correct)
 })

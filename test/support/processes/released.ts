@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import process from 'node:process'
 import { pathToFileURL } from 'node:url'
 import { buildCommit, resolveCommit } from '../../../bench/compare/build.ts'
-import { reportOmitted } from '../../report/facts.ts'
 
 /** The released commit of each protocol version. */
 const RELEASES = {
@@ -71,7 +70,7 @@ function findRelease(version: Release): string | undefined {
   if (hash !== undefined) return hash
   const advice = `the update tests need commit ${RELEASES[version]}; fetch the full git history`
   if (process.env.CI === 'true') throw new Error(advice)
-  reportOmitted(`the tests of version ${version}: ${advice}`)
+  console.warn(`left out the tests of version ${version}: ${advice}`)
   return undefined
 }
 

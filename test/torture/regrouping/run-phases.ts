@@ -23,9 +23,9 @@ interface Scenario
   readonly phases: readonly Fault[]
 }
 
-/** Reads the command line of the suite. Returns undefined after printing the help or an error. */
-export function readSeed(suite: string): string | undefined {
-  const help = `npm test -- ${suite} [options]
+/** Reads the command line of `program`. Returns undefined after printing the help or an error. */
+export function readSeed(program: string): string | undefined {
+  const help = `node ${program} [options]
   --seed TEXT    determines the calls and which nodes are killed
   --help
 Exit code 1 means that an anomaly was found. Data, logs and histories are then preserved.`

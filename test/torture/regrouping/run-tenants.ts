@@ -6,7 +6,7 @@ import { partitionOf } from '../../../src/client/index.ts'
 import { type Operator, PhaseFailure } from './operator.ts'
 import { phase, readSeed, runPhases } from './run-phases.ts'
 
-// `npm test -- tenants` gives six nodes 200 tenants of Zipf sizes, and grows them to nine and
+// This test gives six nodes 200 tenants of Zipf sizes, and grows them to nine and
 // shrinks them to five under the torture test, with kills. The nodes must be even each time.
 
 const TOPOLOGY = { nodes: 6, replicas: 3, partitions: 64 }
@@ -61,7 +61,7 @@ async function shrink(operator: Operator): Promise<void> {
   }).finally(() => kv.close())
 }
 
-const seed = readSeed('tenants')
+const seed = readSeed('test/torture/regrouping/run-tenants.ts')
 const phases = [phase('fill', fill), phase('grow', grow), phase('shrink', shrink)]
 if (seed !== undefined)
   await runInSandbox((sandbox) =>

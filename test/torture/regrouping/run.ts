@@ -3,11 +3,11 @@ import { CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../../support/proc
 import { NODES_MAX, PHASES, TOPOLOGY } from './phases.ts'
 import { readSeed, runPhases } from './run-phases.ts'
 
-// `npm test -- regrouping` updates and upgrades a released cluster, regroups it into sets of nodes,
+// This test updates and upgrades a released cluster, regroups it into sets of nodes,
 // and grows it from three to nine nodes. Each phase is a round of the torture test, with kills, and
 // with a released and a current client.
 
-const seed = readSeed('regrouping')
+const seed = readSeed('test/torture/regrouping/run.ts')
 if (seed !== undefined) await runInSandbox((sandbox) => run(sandbox, seed))
 
 async function run(sandbox: Sandbox, seed: string): Promise<number> {

@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
@@ -12,7 +12,6 @@ import { processMetrics } from '../../../src/interfaces/http/process-metrics.ts'
 import { REDIS_DATABASE_METRICS } from '../../../src/interfaces/redis/feature.ts'
 import { REDIS_SERVER_METRICS } from '../../../src/interfaces/redis/server/metrics.ts'
 import { parseMetrics } from '../../support/http/metrics-parser.ts'
-import { testFiles } from '../../test-files.ts'
 
 // Each shipped alert must fire on the first occurrence of its problem, and not otherwise. Without
 // promtool, the rules are only checked against the metric definitions.
@@ -45,8 +44,8 @@ test('each alert links to its own section of the troubleshooting page', () => {
   expect(NAMES).toContain('KeyMeshNodeDown')
 })
 
-test('the long part `alerts` causes the fault of each alert, and checks its timing', () => {
-  const files = testFiles('long').filter((file) => /^test\/\w+\/alerts\//.test(file))
+test('the long tests cause the fault of each alert, and check its timing', () => {
+  const files = globSync('test/*/alerts/*.long.test.ts')
   const code = files.map((file) => readFileSync(file, 'utf8')).join('')
   const checked = code.match(/(?<=^ +\w+\.expect(Within|Before)\(')\w+/gm)
   expect([...new Set(checked)].sort()).toEqual(NAMES.toSorted())

@@ -38,7 +38,8 @@ const LEFT_OUT: Readonly<Record<string, string>> = {
   'child-pool.test.ts': 'it tests child processes and uses no server'
 }
 
-const HELP = `npm test -- bullmq [--source DIR] [--only NAME,NAME] [--tests REGEX]
+const HELP = `node test/compatibility/redis/bullmq/run.ts
+  [--source DIR] [--only NAME,NAME] [--tests REGEX]
   --source DIR   a checkout of ${REPOSITORY}; default: download ${TAG}
   --only NAME    run only the test files whose names contain NAME
   --tests REGEX  run only the tests whose names match`

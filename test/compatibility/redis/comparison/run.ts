@@ -18,7 +18,8 @@ import {
 } from './transcript.ts'
 import { generateCommands, WORKLOADS } from './workloads.ts'
 
-const HELP = `npm test -- redis:replies [--program redis-server] [--seeds 3] [--record]
+const HELP = `node test/compatibility/redis/comparison/run.ts
+  [--program redis-server] [--seeds 3] [--record]
 Sends random commands to Redis 7.2 and to the engine, and compares replies and keyspace events.
   --record    store digests of Redis's replies for the first seed; npm test checks them`
 

@@ -53,7 +53,8 @@ const TEST_SECONDS_MAX = 600
 const LINE_LENGTH_MAX = 200
 const HOST = '127.0.0.1'
 
-const HELP = `npm test -- redis [--source DIR] [--units NAME,NAME] [--verbose]
+const HELP = `node test/compatibility/redis/suite/run.ts
+  [--source DIR] [--units NAME,NAME] [--verbose]
 Runs Redis's own tests against a new KeyMesh node for each unit. It needs tclsh.
 Fails if a unit ends early, or if less than ${PERCENT_MIN} % of the tests pass.
   --source DIR    the source of Redis 7.0 (default: download Debian's source package)

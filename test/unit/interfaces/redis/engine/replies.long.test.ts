@@ -18,7 +18,7 @@ test.each(WORKLOADS)('random commands on %s get the replies recorded from Redis'
   const commands = generateCommands(workload, 1, RECORDED_COMMANDS)
   for (const protocol of scaled([3], [2, 3])) {
     const actual = digest(engineTranscript(commands, protocol === 3))
-    const advice = '`npm test -- redis:replies` shows the differences'
+    const advice = 'test/compatibility/redis/comparison/run.ts shows the differences'
     expect(actual, advice).toBe(recorded[`${workload} in RESP${protocol}`])
   }
 })
