@@ -8,23 +8,12 @@ interface Benchmark {
   readonly about: string
   /** Default: `NAME/run.ts`. */
   readonly program?: string
-  /** Precede the user's arguments, which therefore override them. */
-  readonly args?: string
   /** Runs the sources, and needs no build. */
   readonly usesSources?: true
 }
 
-const LOAD = 'load/run.ts'
-
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   load: { about: 'puts, gets and transactions through the client and HTTP (the default)' },
-  client: { about: 'the same, through the client only', program: LOAD, args: '--only client' },
-  txn: { about: 'transactions beside puts', program: LOAD, args: '--loads put,txn,tagged,rmw' },
-  locks: {
-    about: 'locks beside puts',
-    program: LOAD,
-    args: '--only client --loads put,lock,handover --in-flight 64'
-  },
   compare: { about: 'this build against another commit' },
   peers: { about: 'KeyMesh against etcd, ZooKeeper, NATS and Redis' },
   'load-test': { about: "the README's autocannon command on new clusters, against etcd" },
@@ -39,49 +28,22 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     usesSources: true
   },
   logs: { about: 'one, three and 64 Raft logs against etcd, from one caller to 1,024' },
-  values: { about: 'puts of 64 KiB and the bytes that they write to disk, against etcd' },
   links: { about: 'long and thin links between the nodes, against etcd' },
   redis: { about: 'the Redis interface against Redis and the client' },
-  'redis:large': {
-    about: 'every Redis command on a million keys or members, beside another client',
-    program: 'redis/large/run.ts'
-  },
-  'redis:pops': {
-    about: 'CPU time of a blocking pop over several partitions, against one partition',
-    program: 'redis/pops.ts'
-  },
-  scan: { about: 'long scans, and the memory of the nodes' },
-  'scan:deleted': { about: 'scans near many deleted keys', program: 'scan/deleted.ts' },
-  'scan:short': { about: 'scans of 20 keys', program: 'scan/short.ts' },
-  watch: { about: 'a watch while nodes are killed' },
   tables: { about: 'the calls of tables' },
-  'tables:trips': {
-    about: 'the round trips of a page that shows rows, over a delayed link',
-    program: 'tables/round-trips.ts'
-  },
-  files: { about: 'small and large files' },
-  mqtt: { about: 'messages between two brokers' },
   backup: { about: 'backup, verify and restore' },
   standby: { about: 'the lag of a standby and of an archive, catching up, promote and switch' },
-  history: { about: 'the cost of history, the delay of the feed, and a large snapshot' },
-  console: { about: 'the views of the console' },
-  faults: { about: 'failover, graceful shutdown and overload' },
-  restart: { about: 'latency while a node restarts' },
+  history: { about: 'the cost of history, and the delay of the feed' },
+  faults: { about: 'failover and graceful shutdown' },
   idle: { about: 'CPU time and memory of idle nodes' },
-  fairness: { about: 'how much large jobs delay another client' },
-  live: { about: 'the cost of a write with 20 and with 2,000 live queries of different owners' },
-  visitors: { about: 'a backend beside 50,000 short visits and a user who hoards locks' },
-  elastic: { about: 'adding and removing nodes under load' },
   rebuild: { about: 'the time until a replaced node has its data, against etcd' },
-  balance: { about: 'how evenly the planner spreads skewed data', usesSources: true },
   growth: { about: 'throughput of 3 to 9 nodes on emulated machines, or of a running cluster' },
   'growth:plot': {
     about: 'the results of growth as an SVG',
     program: 'growth/run-plot.ts',
     usesSources: true
   },
-  processes: { about: 'one process per machine against several', program: 'scale/processes.ts' },
-  scale: { about: 'traffic and recovery in large simulated clusters', usesSources: true },
+  processes: { about: 'one process per machine against several' },
   micro: { about: 'each component of the write path', usesSources: true },
   'micro:cluster': {
     about: 'CPU time per call in simulated clusters',
@@ -104,11 +66,11 @@ async function main(args: readonly string[]): Promise<void> {
     console.error(`there is no benchmark ${name}\n${HELP}`)
     process.exit(2)
   }
-  const { program = `${name}/run.ts`, args: preset, usesSources } = BENCHMARKS[name] as Benchmark
+  const { program = `${name}/run.ts`, usesSources } = BENCHMARKS[name] as Benchmark
   if (!usesSources && !options.includes('--help')) build()
   // The benchmark runs in this process, so that it receives Ctrl-C and decides the exit code.
   const url = new URL(program, import.meta.url)
-  process.argv.splice(1, Infinity, fileURLToPath(url), ...(preset?.split(' ') ?? []), ...options)
+  process.argv.splice(1, Infinity, fileURLToPath(url), ...options)
   await import(url.href)
 }
 

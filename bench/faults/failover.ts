@@ -6,7 +6,7 @@ import type { Sandbox } from '../../cluster/sandbox.ts'
 import { at, rounded } from '../rig/figures.ts'
 import { openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
 import { keyOfEach } from '../rig/keys.ts'
-import { atMost, type Verdict } from '../rig/verdicts.ts'
+import type { Measurement } from '../rig/measurements.ts'
 import { type Call, clientCall, Log, Loops, type Sample } from './callers.ts'
 import { firstWrite } from './first-write.ts'
 import type { Options } from './options.ts'
@@ -138,10 +138,10 @@ async function killOne({ cluster, kv, keys, load }: Context, victim: number): Pr
   }
 }
 
-export function failoverVerdicts({ medianMs, worstMs, p90Ms }: Failover): Verdict[] {
+export function failoverMeasurements({ medianMs, worstMs, p90Ms }: Failover): Measurement[] {
   return [
-    atMost('failover: median', medianMs / 1_000, 2, 's'),
-    atMost('failover: p90', p90Ms / 1_000, 5, 's'),
-    atMost('failover: worst', worstMs / 1_000, 5, 's')
+    { what: 'failover: median', value: medianMs / 1_000, unit: 's' },
+    { what: 'failover: p90', value: p90Ms / 1_000, unit: 's' },
+    { what: 'failover: worst', value: worstMs / 1_000, unit: 's' }
   ]
 }

@@ -1,49 +1,32 @@
 import { parseChoices, parseFlags, UserError } from '../../cluster/arguments.ts'
 
-export type Experiment = 'failover' | 'frozen' | 'silent-link' | 'coordinator' | 'stop' | 'overload'
+export type Experiment = 'failover' | 'frozen' | 'silent-link' | 'stop'
 
 export interface Options {
   readonly only: readonly Experiment[]
   readonly nodes: number
   readonly partitions: number
   readonly kills: number
-  readonly overloadSeconds: number
-  readonly overloadInFlight: number
-  /** Pause before a rejected caller retries. */
-  readonly overloadPauseMs: number
   readonly directory: string | undefined
   readonly json: string | undefined
 }
 
 export const HELP = `npm run bench -- faults [options]
-  --only failover,frozen,silent-link,coordinator,stop,overload
+  --only failover,frozen,silent-link,stop
   --nodes 3  --partitions 64
   --kills 12               SIGKILLs, sent to each node in turn; as many freezes and silent links
-  --overload-seconds 60    --in-flight 5000 calls at a time, half of them over HTTP
-  --pause 20               ms before a rejected caller retries; Retry-After asks for 1000
   --dir DIR                parent of the data directories (default: the temporary directory)
   --json FILE              result file
   --quick                  a short smoke test
-  --help
-Exit code 1: a target was missed, or nothing could be measured.`
+  --help`
 
-const EXPERIMENTS: readonly Experiment[] = [
-  'failover',
-  'frozen',
-  'silent-link',
-  'coordinator',
-  'stop',
-  'overload'
-]
+const EXPERIMENTS: readonly Experiment[] = ['failover', 'frozen', 'silent-link', 'stop']
 
 const FLAGS = {
   only: { type: 'string', default: EXPERIMENTS.join(',') },
   nodes: { type: 'string' },
   partitions: { type: 'string' },
   kills: { type: 'string' },
-  'overload-seconds': { type: 'string' },
-  'in-flight': { type: 'string' },
-  pause: { type: 'string' },
   dir: { type: 'string' },
   json: { type: 'string' },
   quick: { type: 'boolean', default: false },
@@ -65,9 +48,6 @@ export function parseOptions(args: readonly string[]): Options | undefined {
     nodes: number('nodes', values.nodes, 3, 9),
     partitions: number('partitions', values.partitions, 64, 4_096),
     kills: number('kills', values.kills, quick ? 2 : 12),
-    overloadSeconds: number('overload-seconds', values['overload-seconds'], quick ? 9 : 60),
-    overloadInFlight: number('in-flight', values['in-flight'], quick ? 1_000 : 5_000),
-    overloadPauseMs: number('pause', values.pause, 20),
     directory: values.dir,
     json: values.json
   }

@@ -1,9 +1,7 @@
 import type { Machine } from '../rig/machine.ts'
-import type { Verdict } from '../rig/verdicts.ts'
-import type { Coordinator } from './coordinator.ts'
+import type { Measurement } from '../rig/measurements.ts'
 import type { Failover } from './failover.ts'
 import type { Options } from './options.ts'
-import type { Overload } from './overload.ts'
 import type { Silences } from './silence.ts'
 import type { Stop } from './stopping.ts'
 
@@ -19,8 +17,6 @@ export interface Results {
   readonly failover: Failover | null
   readonly frozen: Silences | null
   readonly silentLink: Silences | null
-  readonly coordinator: Coordinator | null
   readonly stops: readonly Stop[] | null
-  readonly overload: Overload | null
-  readonly verdicts: readonly (Verdict & { readonly met: boolean })[]
+  readonly measurements: readonly Measurement[]
 }

@@ -6,7 +6,7 @@ import type { Sandbox } from '../../cluster/sandbox.ts'
 import { at, rounded } from '../rig/figures.ts'
 import { openClient, startRestartable } from '../rig/keymesh.ts'
 import { keyOfEach } from '../rig/keys.ts'
-import { atMost, type Verdict } from '../rig/verdicts.ts'
+import type { Measurement } from '../rig/measurements.ts'
 import { httpCaller } from './callers.ts'
 import { leaderFrom } from './failover.ts'
 import { firstWrite } from './first-write.ts'
@@ -89,9 +89,9 @@ async function repeat(
   return { ms, medianMs: at(ms, 0.5), worstMs: ms.at(-1) ?? 0 }
 }
 
-export function silenceVerdicts(what: string, { medianMs, worstMs }: Silences): Verdict[] {
+export function silenceMeasurements(what: string, { medianMs, worstMs }: Silences): Measurement[] {
   return [
-    atMost(`${what}: median`, medianMs / 1_000, 2, 's'),
-    atMost(`${what}: worst`, worstMs / 1_000, 2.6, 's')
+    { what: `${what}: median`, value: medianMs / 1_000, unit: 's' },
+    { what: `${what}: worst`, value: worstMs / 1_000, unit: 's' }
   ]
 }

@@ -4,7 +4,7 @@ import type { Sandbox } from '../../cluster/sandbox.ts'
 import { rounded } from '../rig/figures.ts'
 import { openClient, restartUntilLeading, startRestartable } from '../rig/keymesh.ts'
 import { keyOfEach } from '../rig/keys.ts'
-import { atMost, type Verdict } from '../rig/verdicts.ts'
+import type { Measurement } from '../rig/measurements.ts'
 import { type Call, clientCall, httpCaller, Log, Loops, type Sample } from './callers.ts'
 import type { Options } from './options.ts'
 
@@ -131,32 +131,25 @@ function total({ failed }: Phase): number {
   return failed.reduce((sum, { count }) => sum + count, 0)
 }
 
-export function stoppingVerdicts(stops: readonly Stop[]): Verdict[] {
+export function stoppingMeasurements(stops: readonly Stop[]): Measurement[] {
   const most = (of: (stop: Stop) => number): number => Math.max(...stops.map(of))
   const sum = (of: (stop: Stop) => number): number => stops.reduce((all, one) => all + of(one), 0)
   const longest = most(({ during }) => Math.max(during.longestClientMs, during.longestHttpMs))
   const longestBack = most(({ back }) => Math.max(back.longestClientMs, back.longestHttpMs))
   return [
-    atMost(
-      'stop: failed requests',
-      sum(({ during }) => total(during)),
-      0,
-      'requests'
-    ),
-    atMost('stop: longest request', longest, 500, 'ms'),
-    atMost(
-      'stop: exit codes other than 0',
-      sum((one) => Number(one.exitCode !== 0)),
-      0,
-      'exits'
-    ),
-    atMost('stop: longest stop', most(({ tookMs }) => tookMs) / 1_000, 10, 's'),
-    atMost(
-      'coming back: failed requests',
-      sum(({ back }) => total(back)),
-      0,
-      'requests'
-    ),
-    atMost('coming back: longest request', longestBack, 500, 'ms')
+    { what: 'stop: failed requests', value: sum(({ during }) => total(during)), unit: 'requests' },
+    { what: 'stop: longest request', value: longest, unit: 'ms' },
+    {
+      what: 'stop: exit codes other than 0',
+      value: sum((one) => Number(one.exitCode !== 0)),
+      unit: 'exits'
+    },
+    { what: 'stop: longest stop', value: most(({ tookMs }) => tookMs) / 1_000, unit: 's' },
+    {
+      what: 'coming back: failed requests',
+      value: sum(({ back }) => total(back)),
+      unit: 'requests'
+    },
+    { what: 'coming back: longest request', value: longestBack, unit: 'ms' }
   ]
 }

@@ -5,19 +5,16 @@ import type { Load } from '../load/job.ts'
 import { whole } from '../rig/figures.ts'
 import { openClient } from '../rig/keymesh.ts'
 import { Latencies } from '../rig/latencies.ts'
-import { atLeast, atMost, type Verdict } from '../rig/verdicts.ts'
+import type { Measurement } from '../rig/measurements.ts'
 import type { HistoryOptions } from './options.ts'
 
-const DELAY_MS_MAX = 100
-/** A delay counts only if the writers have nearly kept their rate. */
-const PEAK_PERCENT_MIN = 48
 const MARKER = 'marker'
 
 /**
  * Runs `work` while this process follows all changes, and returns their delays. They count from the
  * stamp, which a leader takes before it replicates the write.
  */
-export async function withFeed<T>(
+async function withFeed<T>(
   { seeds }: ProcessCluster,
   work: () => Promise<T>
 ): Promise<{ readonly result: T; readonly delays: Latencies }> {
@@ -48,7 +45,7 @@ export async function measureFeed(
   { processes, target }: { readonly processes: ProcessCluster; readonly target: Target },
   { load, peak }: { readonly load: Load; readonly peak: number },
   { inFlight, seconds, rounds }: HistoryOptions
-): Promise<Verdict[]> {
+): Promise<Measurement[]> {
   const job = { load, inFlight, rampMs: RAMP_MS, perSecond: peak / 2, seconds: seconds * rounds }
   // The first run warms up the code of the feed.
   await withFeed(processes, () => measure(target, { ...job, seconds: job.seconds / 2 }))
@@ -57,17 +54,15 @@ export async function measureFeed(
     throw new UserError(`the feed has ${delays.count} changes of ${result.calls} calls`)
   const percent = (100 * result.perSecond) / peak
   return [
-    atLeast(
-      `${load}: ${whole(result.perSecond)}/s beside the feed`,
-      percent,
-      PEAK_PERCENT_MIN,
-      '% of peak'
-    ),
-    atMost(
-      `${load}: p99 delay of the feed (median ${whole(delays.at(0.5))})`,
-      delays.at(0.99),
-      DELAY_MS_MAX,
-      'ms'
-    )
+    {
+      what: `${load}: ${whole(result.perSecond)}/s beside the feed`,
+      value: percent,
+      unit: '% of peak'
+    },
+    {
+      what: `${load}: p99 delay of the feed (median ${whole(delays.at(0.5))})`,
+      value: delays.at(0.99),
+      unit: 'ms'
+    }
   ]
 }

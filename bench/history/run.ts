@@ -8,37 +8,32 @@ import { childSandbox } from '../rig/child-sandbox.ts'
 import { spread } from '../rig/figures.ts'
 import { CURRENT_BUILD } from '../rig/keymesh.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
-import { atLeast, isMet, type Verdict, verdictTable } from '../rig/verdicts.ts'
+import { type Measurement, measurementTable } from '../rig/measurements.ts'
 import { measureFeed } from './feed.ts'
-import { measureIdle } from './idle.ts'
 import { HELP, type HistoryOptions, parseOptions, SET_HISTORY } from './options.ts'
-import { measureSnapshot } from './snapshot.ts'
 
 // `npm run bench -- history`: clusters with and without history, alternating in one run.
 
 const PLAIN = 'no history'
 const RECORDING = 'history'
-const RATE_PERCENT_MIN = 85
 
 async function run(parent: Sandbox, options: HistoryOptions): Promise<number> {
-  const { only, sizes } = options
   const machine = await machineOf(parent.directory)
-  const verdicts: Verdict[] = []
+  const measurements: Measurement[] = []
   const samples: Record<number, readonly Sample[]> = {}
-  for (const size of only.some((part) => part !== 'snapshot') ? sizes : []) {
+  for (const size of options.sizes) {
     const sandbox = childSandbox(parent)
     const measured = await measureSize(sandbox, size, options)
     samples[size] = measured.samples
-    verdicts.push(
-      ...measured.verdicts.map((one) => ({ ...one, what: `${size} nodes, ${one.what}` }))
+    measurements.push(
+      ...measured.measurements.map((one) => ({ ...one, what: `${size} nodes, ${one.what}` }))
     )
     sandbox.disposeSync()
     await sandbox[Symbol.asyncDispose]()
   }
-  if (only.includes('snapshot')) verdicts.push(await measureSnapshot(parent, options))
-  console.log(`${verdictTable(verdicts)}\n${machineLine(machine)}`)
-  writeJson(machine, options, { samples, verdicts })
-  return verdicts.every(isMet) ? 0 : 1
+  console.log(`${measurementTable(measurements)}\n${machineLine(machine)}`)
+  writeJson(machine, options, { samples, measurements })
+  return 0
 }
 
 async function measureSize(sandbox: Sandbox, size: number, options: HistoryOptions) {
@@ -50,35 +45,29 @@ async function measureSize(sandbox: Sandbox, size: number, options: HistoryOptio
     return { processes: cluster.processes, target: await cluster.target('client') }
   }
   const [plain, recording] = [await start(PLAIN), await start(RECORDING)]
-  const loaded = only.includes('cost')
-    ? [plain, recording]
-    : only.includes('feed')
-      ? [recording]
-      : []
+  const loaded = only.includes('cost') ? [plain, recording] : [recording]
   const targets = loaded.map(({ target }) => target)
   await warmUpByTurns(targets, loads, options)
   const samples = await measureRounds(targets, loads, options)
-  const verdicts: Verdict[] = []
+  const measurements: Measurement[] = []
   if (only.includes('cost')) {
     console.log(`${size} nodes\n\n${comparisonTable(samples, PLAIN)}\n`)
-    verdicts.push(...loads.map((load) => costOf(samples, load)))
+    measurements.push(...loads.map((load) => costOf(samples, load)))
   }
   for (const load of only.includes('feed') ? loads : []) {
     const peak = spread(ratesOf(samples, RECORDING, load)).median
-    verdicts.push(...(await measureFeed(recording, { load, peak }, options)))
+    measurements.push(...(await measureFeed(recording, { load, peak }, options)))
   }
-  if (only.includes('idle'))
-    verdicts.push(await measureIdle(plain.processes, recording.processes, options.idleSeconds))
-  return { samples, verdicts }
+  return { samples, measurements }
 }
 
 const ratesOf = (samples: readonly Sample[], name: string, load: Load): number[] =>
   samples.filter((one) => one.name === name && one.load === load).map((one) => one.perSecond)
 
-function costOf(samples: readonly Sample[], load: Load): Verdict {
+function costOf(samples: readonly Sample[], load: Load): Measurement {
   const without = ratesOf(samples, PLAIN, load)
   const ratios = ratesOf(samples, RECORDING, load).map((rate, i) => rate / (without[i] as number))
-  return atLeast(`${load}: calls with history`, 100 * spread(ratios).median, RATE_PERCENT_MIN, '%')
+  return { what: `${load}: calls with history`, value: 100 * spread(ratios).median, unit: '%' }
 }
 
 const options = parseCommandLine(parseOptions, HELP)

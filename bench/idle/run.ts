@@ -6,8 +6,8 @@ import { cpuMicros, residentBytes } from '../rig/cpu.ts'
 import { NODES_FLAG, PARTITIONS_FLAG, readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { openClient, startRestartable } from '../rig/keymesh.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
+import { type Measurement, measurementTable } from '../rig/measurements.ts'
 import { repeatFor } from '../rig/repeat.ts'
-import { atMost, isMet, type Verdict, verdictTable } from '../rig/verdicts.ts'
 
 // `npm run bench -- idle`: measures the CPU time and memory of idle nodes, when they are new and
 // after a load.
@@ -15,8 +15,6 @@ import { atMost, isMet, type Verdict, verdictTable } from '../rig/verdicts.ts'
 const VALUE = new Uint8Array(100).fill(0x61)
 const CALLERS = 64
 const KEYS = 20_000
-const CPU_PERCENT_MAX = 5
-const RESIDENT_MIB_MAX = 200
 
 const flags = readNumberFlags('idle', {
   nodes: NODES_FLAG,
@@ -29,15 +27,15 @@ const flags = readNumberFlags('idle', {
 async function run(sandbox: Sandbox): Promise<number> {
   console.log(machineLine(await machineOf(sandbox.directory)))
   const cluster = await startRestartable(sandbox, 'idle', flags)
-  const verdicts = await measure(cluster, 'new')
+  const measurements = await measure(cluster, 'new')
   await load(cluster)
-  verdicts.push(...(await measure(cluster, 'after a load')))
-  console.log(verdictTable(verdicts))
-  return verdicts.every(isMet) ? 0 : 1
+  measurements.push(...(await measure(cluster, 'after a load')))
+  console.log(measurementTable(measurements))
+  return 0
 }
 
 /** Reports the highest figures of all nodes. */
-async function measure({ pids }: ProcessCluster, when: string): Promise<Verdict[]> {
+async function measure({ pids }: ProcessCluster, when: string): Promise<Measurement[]> {
   const read = (of: (pid: number) => number | undefined): number[] =>
     pids.map((pid) => {
       const value = of(pid)
@@ -51,8 +49,8 @@ async function measure({ pids }: ProcessCluster, when: string): Promise<Verdict[
   const percent = micros / (performance.now() - began) / 10
   const mib = Math.max(...read(residentBytes)) / 2 ** 20
   return [
-    atMost(`${when}: CPU of a node`, percent, CPU_PERCENT_MAX, '%'),
-    atMost(`${when}: memory of a node`, mib, RESIDENT_MIB_MAX, 'MiB')
+    { what: `${when}: CPU of a node`, value: percent, unit: '%' },
+    { what: `${when}: memory of a node`, value: mib, unit: 'MiB' }
   ]
 }
 

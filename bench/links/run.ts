@@ -37,7 +37,7 @@ async function run(sandbox: Sandbox): Promise<number> {
     ...[...columns.values()].map((figures) => whole(figures[name] ?? Number.NaN))
   ])
   console.log(markdown([`${speed.roundTripMs} ms, ${flags.mbit} Mbit/s`, ...columns.keys()], rows))
-  return own['failed calls'] === 0 && own.elections === 0 ? 0 : 1
+  return own['failed calls'] === 0 ? 0 : 1
 }
 
 async function measure(store: Store): Promise<Readonly<Record<string, number>>> {

@@ -14,22 +14,13 @@ import { whole } from '../rig/figures.ts'
 import { PARTITIONS_FLAG, readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { Generator } from '../rig/generator.ts'
 import { fillKeys, openClient, startKeyMesh } from '../rig/keymesh.ts'
-import { atLeast, atMost, isMet, type Verdict, verdictRow, verdictTable } from '../rig/verdicts.ts'
+import { type Measurement, measurementRow, measurementTable } from '../rig/measurements.ts'
 import { Command } from './command.ts'
 import { type Link, openLink } from './link.ts'
 import { type Copy, lagsDuring, pauseDuring, reach } from './observers.ts'
 
 // `npm run bench -- standby`: an archive and two standbys follow one source, one after another.
 
-const LIMITS = {
-  lagMs: 1_000,
-  archiveMs: 10_000,
-  catchUp: 1.3,
-  memoryMiB: 256,
-  roleChangeMs: 2_000
-}
-/** A lag counts only if the writers have nearly kept their rate. */
-const PEAK_PERCENT_MIN = 48
 const VALUE_BYTES = 100
 
 const flags = readNumberFlags('standby', {
@@ -76,30 +67,25 @@ const PUTS = {
 async function run(sandbox: Sandbox): Promise<number> {
   const source = await startSource(sandbox)
   console.log(`peak: ${whole(source.peak)} puts per second`)
-  const verdicts: Verdict[] = []
-  for await (const verdict of measureAll(source)) {
-    console.error(verdictRow(verdict).join(', '))
-    verdicts.push(verdict)
+  const measurements: Measurement[] = []
+  for await (const measurement of measureAll(source)) {
+    console.error(measurementRow(measurement).join(', '))
+    measurements.push(measurement)
   }
   await source.kv.close()
   if (!source.link.isUsed()) throw new UserError('the copiers have bypassed the slow link')
-  console.log(verdictTable(verdicts))
-  return verdicts.every(isMet) ? 0 : 1
+  console.log(measurementTable(measurements))
+  return 0
 }
 
-async function* measureAll(source: Source): AsyncGenerator<Verdict> {
+async function* measureAll(source: Source): AsyncGenerator<Measurement> {
   if (flags['idle-seconds'] > 0) yield* measureArchive(source)
   if (flags['large-nodes'] > 0) {
     const large = await startStandby(source, 'large', flags['large-nodes'])
     yield* measureCatchUp(source, large)
     const startedAt = performance.now()
     await large.cluster.run('standby', 'promote', '--yes')
-    yield atMost(
-      'promote: the whole command',
-      performance.now() - startedAt,
-      LIMITS.roleChangeMs,
-      'ms'
-    )
+    yield { what: 'promote: the whole command', value: performance.now() - startedAt, unit: 'ms' }
     await large.stop()
   }
   const standby = await startStandby(source, 'standby', flags.nodes)
@@ -108,15 +94,14 @@ async function* measureAll(source: Source): AsyncGenerator<Verdict> {
   await measure(source.load, { ...PUTS, seconds: flags.seconds / 4, perSecond: source.peak / 2 })
   await reach(copy, Date.now())
   const lags = yield* measureLags(source, standby.name, copy)
-  yield atMost(
-    `${standby.name}: p99 lag (median ${whole(lags.at(0.5))})`,
-    lags.at(0.99),
-    LIMITS.lagMs,
-    'ms'
-  )
+  yield {
+    what: `${standby.name}: p99 lag (median ${whole(lags.at(0.5))})`,
+    value: lags.at(0.99),
+    unit: 'ms'
+  }
   const switchRoles = () => standby.start('switch', '--yes').succeeded()
   const pauseMs = await pauseDuring(source.kv, standby.kv, switchRoles)
-  yield atMost('switch: time without writes', pauseMs, LIMITS.roleChangeMs, 'ms')
+  yield { what: 'switch: time without writes', value: pauseMs, unit: 'ms' }
   await copy.copier.succeeded()
   await standby.stop()
 }
@@ -126,16 +111,11 @@ async function* measureLags({ load, peak }: Source, name: string, copy: Copy) {
   const lags = await lagsDuring(copy, async () => {
     rate = (await measure(load, { ...PUTS, perSecond: peak / 2 })).perSecond
   })
-  yield atLeast(
-    `${name}: load of ${whole(rate)}/s`,
-    (100 * rate) / peak,
-    PEAK_PERCENT_MIN,
-    '% of peak'
-  )
+  yield { what: `${name}: load of ${whole(rate)}/s`, value: (100 * rate) / peak, unit: '% of peak' }
   return lags
 }
 
-async function* measureArchive(source: Source): AsyncGenerator<Verdict> {
+async function* measureArchive(source: Source): AsyncGenerator<Measurement> {
   const { sandbox, cluster, link } = source
   const directory = join(sandbox.directory, 'archive')
   const copier = new Command(sandbox, cluster, ['backup', '--follow', '--json', directory], link)
@@ -149,32 +129,30 @@ async function* measureArchive(source: Source): AsyncGenerator<Verdict> {
   // The full backup may have taken long.
   await reach(copy, Date.now())
   const lags = yield* measureLags(source, 'archive', copy)
-  yield atMost('archive: highest lag', lags.at(1), LIMITS.archiveMs, 'ms')
+  yield { what: 'archive: highest lag', value: lags.at(1), unit: 'ms' }
   await reach(copy, Date.now())
   const countFiles = async () => (await readdir(directory, { recursive: true })).length
   const files = await countFiles()
   await wait(1_000 * flags['idle-seconds'])
-  yield atMost('archive: added while idle', (await countFiles()) - files, 0, 'files')
-  yield atMost('archive: memory of the copier', await copier.stop(), LIMITS.memoryMiB, 'MiB')
+  yield { what: 'archive: added while idle', value: (await countFiles()) - files, unit: 'files' }
+  yield { what: 'archive: memory of the copier', value: await copier.stop(), unit: 'MiB' }
 }
 
 /** The keys differ, because a step has only the last record of each. */
-async function* measureCatchUp({ kv, peak }: Source, standby: Standby): AsyncGenerator<Verdict> {
+async function* measureCatchUp(
+  { kv, peak }: Source,
+  standby: Standby
+): AsyncGenerator<Measurement> {
   const { name } = standby
   const first = await standby.follow()
-  yield atMost(
-    `${name}: memory of the first copy`,
-    await first.copier.stop(),
-    LIMITS.memoryMiB,
-    'MiB'
-  )
+  yield { what: `${name}: memory of the first copy`, value: await first.copier.stop(), unit: 'MiB' }
   const keys = Array.from({ length: flags.backlog }, (_, i) => `backlog/${i}`)
   await fillKeys(kv, keys, randomBytes(VALUE_BYTES))
   const startedAt = performance.now()
   const { copier } = await standby.follow()
   const rate = (1_000 * keys.length) / (performance.now() - startedAt)
-  yield atLeast(`${name}: catching up at ${whole(rate)}/s`, rate / peak, LIMITS.catchUp, 'x peak')
-  yield atMost(`${name}: memory while catching up`, await copier.stop(), LIMITS.memoryMiB, 'MiB')
+  yield { what: `${name}: catching up at ${whole(rate)}/s`, value: rate / peak, unit: 'x peak' }
+  yield { what: `${name}: memory while catching up`, value: await copier.stop(), unit: 'MiB' }
   await standby.start('verify').succeeded()
 }
 

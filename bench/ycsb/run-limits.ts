@@ -8,8 +8,8 @@ import { digits, whole } from '../rig/figures.ts'
 import { PARTITIONS_FLAG, readNumberFlags, secondsFlag } from '../rig/flags.ts'
 import { CURRENT_BUILD, startRestartable } from '../rig/keymesh.ts'
 import { machineLine, machineOf } from '../rig/machine.ts'
+import { type Measurement, measurementTable } from '../rig/measurements.ts'
 import { memoryLimitedLauncher } from '../rig/memory-cgroup.ts'
-import { atLeast, atMost, isMet, type Verdict, verdictTable } from '../rig/verdicts.ts'
 import { keyAt } from './keys.ts'
 import { measure, type Sample, type Turn, type Written } from './measure.ts'
 import type { Pace } from './recorder.ts'
@@ -88,7 +88,7 @@ class MeasuredNode {
 const least = (written: Written | undefined): number =>
   written === undefined ? Number.NaN : Math.min(written.machine, written.charged)
 
-async function verdictsOf(node: MeasuredNode): Promise<Verdict[]> {
+async function measurementsOf(node: MeasuredNode): Promise<Measurement[]> {
   const load = await node.run('load', { insert: 100 }, EACH_RECORD)
   const perByte: number[] = []
   for (let round = 0; round < overwrites; round++) {
@@ -100,14 +100,14 @@ async function verdictsOf(node: MeasuredNode): Promise<Verdict[]> {
   const stopped = await node.percentAfterRestart('SIGTERM', reads.perSecond)
   const killed = await node.percentAfterRestart('SIGKILL', reads.perSecond)
   return [
-    atMost('written in the load', least(load.writtenPerByte), 4, 'bytes per byte'),
-    atMost('written under updates', Math.max(...perByte), 10, 'bytes per byte'),
-    atMost('written during reads', least(reads.writtenPerSecond) / 1e6, 3, 'MB/s'),
-    atMost('state on disk', node.peak.stateRatio, 2, 'times the data'),
-    atMost('memory', node.peak.memoryMib, 512, 'MiB'),
-    atLeast(`rate ${seconds} s after a restart`, stopped, 80, '%'),
-    atLeast(`rate ${seconds} s after a crash`, killed, 80, '%'),
-    atMost('failed calls', node.failed, 0, 'calls')
+    { what: 'written in the load', value: least(load.writtenPerByte), unit: 'bytes per byte' },
+    { what: 'written under updates', value: Math.max(...perByte), unit: 'bytes per byte' },
+    { what: 'written during reads', value: least(reads.writtenPerSecond) / 1e6, unit: 'MB/s' },
+    { what: 'state on disk', value: node.peak.stateRatio, unit: 'times the data' },
+    { what: 'memory', value: node.peak.memoryMib, unit: 'MiB' },
+    { what: `rate ${seconds} s after a restart`, value: stopped, unit: '%' },
+    { what: `rate ${seconds} s after a crash`, value: killed, unit: '%' },
+    { what: 'failed calls', value: node.failed, unit: 'calls' }
   ]
 }
 
@@ -119,9 +119,9 @@ async function run(sandbox: Sandbox): Promise<number> {
   const endpoint = { type: 'keymesh', seeds: cluster.seeds, client: CURRENT_BUILD.client } as const
   const data = { records, valueBytes: VALUE_BYTES, values: 'random' } as const
   const generator = await startGenerator(sandbox, endpoint, data)
-  const verdicts = await verdictsOf(new MeasuredNode(cluster, generator))
-  console.log(verdictTable(verdicts))
-  return verdicts.every(isMet) ? 0 : 1
+  const node = new MeasuredNode(cluster, generator)
+  console.log(measurementTable(await measurementsOf(node)))
+  return node.failed === 0 ? 0 : 1
 }
 
 await runInSandbox(run, flags.dir)

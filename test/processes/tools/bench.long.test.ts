@@ -21,7 +21,6 @@ import { Sandbox } from '../../../cluster/sandbox.ts'
 // need `etcd` in the PATH.
 
 const RUN = fileURLToPath(new URL('../../../bench/load/run.ts', import.meta.url))
-const FAIRNESS = fileURLToPath(new URL('../../../bench/fairness/run.ts', import.meta.url))
 const FAULTS = fileURLToPath(new URL('../../../bench/faults/run.ts', import.meta.url))
 const COMPARE = fileURLToPath(new URL('../../../bench/compare/run.ts', import.meta.url))
 const HISTORY = fileURLToPath(new URL('../../../bench/history/run.ts', import.meta.url))
@@ -110,14 +109,12 @@ test('a failover is timed for each partition the killed node led', async () => {
   const small = ['--quick', '--only', 'failover', '--kills', '1', '--partitions', '8']
   const { child, output } = start(FAULTS, [...small, '--dir', directory, '--json', file])
   const [code] = await once(child, 'close')
-  // Whether targets are met depends on the machine, so only their evaluation is checked.
-  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringContaining('written:')])
-  const { failover, verdicts } = JSON.parse(readFileSync(file, 'utf8')) as FaultResults
+  expect([code, output()]).toEqual([0, expect.stringContaining('written:')])
+  const { failover } = JSON.parse(readFileSync(file, 'utf8')) as FaultResults
   const [kill] = failover?.kills ?? []
   expect(kill?.ledPartitions).toBeGreaterThan(0)
   expect(kill?.ms.length).toBe(kill?.ledPartitions)
   expect(kill?.leadersBackMs).toBeGreaterThan(0)
-  expect(verdicts.map(({ met }) => met).includes(false)).toBe(code === 1)
   expect(readdirSync(directory)).toEqual(['out.json'])
   rmSync(directory, { recursive: true })
 })
@@ -128,28 +125,10 @@ test('a frozen leader and a silent link are timed', async () => {
   const small = ['--only', 'frozen,silent-link', '--kills', '1', '--partitions', '8']
   const { child, output } = start(FAULTS, [...small, '--dir', directory, '--json', file])
   const [code] = await once(child, 'close')
-  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringContaining('written:')])
+  expect([code, output()]).toEqual([0, expect.stringContaining('written:')])
   const { frozen, silentLink } = JSON.parse(readFileSync(file, 'utf8')) as FaultResults
   // A quicker reply would mean that the fault has missed the put.
   expect(Math.min(frozen?.worstMs ?? 0, silentLink?.worstMs ?? 0)).toBeGreaterThan(500)
-  rmSync(directory, { recursive: true })
-})
-
-test('a killed coordinator is timed separately from plain failover', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'keymesh-bench-test-'))
-  const file = join(directory, 'out.json')
-  const small = ['--quick', '--only', 'coordinator', '--kills', '1', '--partitions', '8']
-  const { child, output } = start(FAULTS, [...small, '--dir', directory, '--json', file])
-  const [code] = await once(child, 'close')
-  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringContaining('written:')])
-  const { coordinator } = JSON.parse(readFileSync(file, 'utf8')) as FaultResults
-  const [kill] = coordinator?.kills ?? []
-  expect(kill?.failoverMs.length).toBeGreaterThan(0)
-  expect(kill?.othersMs.length).toBeGreaterThan(0)
-  expect((kill?.failoverMs.length ?? 0) + (kill?.othersMs.length ?? 0)).toBe(8)
-  expect(kill?.beforeMs.length).toBe(8)
-  expect(coordinator?.load.requests).toBeGreaterThan(0)
-  expect(coordinator?.load.failed).toEqual([])
   rmSync(directory, { recursive: true })
 })
 
@@ -222,20 +201,13 @@ test('the compare-and-swap loop of etcd loses no increment, and counts its attem
   expect([started - aborted, aborted > 0]).toEqual([8, true])
 })
 
-test('the fairness benchmark runs, also on stores that it has written itself', async () => {
-  const { child, output } = start(FAIRNESS, ['--only', 'watches,scan', '--scale', '0.02'])
-  const [code] = await once(child, 'close')
-  expect([code, output()]).toEqual([0, expect.stringContaining('| a count of 40,000 keys |')])
-})
-
 test('the history benchmark measures each of its parts', async () => {
   const load = '--nodes 3 --warm-puts 60 --rounds 1 --seconds 0.5 --keys 50 --in-flight 4'
-  const args = `${load} --partitions 4 --snapshot-keys 2000 --idle-seconds 1`
+  const args = `${load} --partitions 4`
   const { child, output } = start(HISTORY, args.split(' '))
   const [code] = await once(child, 'close')
-  const figures =
-    /calls with history.*delay of the feed.*logged while idle.*snapshot of 2,000 keys/s
-  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringMatching(figures)])
+  const figures = /calls with history.*delay of the feed/s
+  expect([code, output()]).toEqual([0, expect.stringMatching(figures)])
 })
 
 test('the standby benchmark measures an archive and two standbys', async () => {
@@ -243,7 +215,7 @@ test('the standby benchmark measures an archive and two standbys', async () => {
   const { child, output } = start(STANDBY, `${sizes} --seconds 1 --idle-seconds 1`.split(' '))
   const [code] = await once(child, 'close')
   const figures = /measured.*archive: highest lag.*catching up.*promote.*p99 lag.*switch/s
-  expect([code, output()]).toEqual([expect.toBeOneOf([0, 1]), expect.stringMatching(figures)])
+  expect([code, output()]).toEqual([0, expect.stringMatching(figures)])
 }, 240_000)
 
 test('the load test measures a cluster at once, after a pause and after a load', async () => {

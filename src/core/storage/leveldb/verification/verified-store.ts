@@ -27,7 +27,7 @@ import { TableVerifier, tableChecks, verifyAllTables } from './table-verifier.ts
 
 // This folder relies on LevelDB's file formats. In return, a node serves before it has verified all
 // rows, which takes several seconds per million keys. With 10,000,000 keys, a cluster serves reads
-// after about 5 s (`npm run bench -- fairness --only restart`).
+// after about 5 s.
 
 /**
  * A store below this size is verified row by row at every start, which takes less than a second.
