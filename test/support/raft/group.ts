@@ -14,7 +14,6 @@ import type {
   Message,
   RaftOptions,
   Ready,
-  Role,
   SnapshotMetadata,
   Term
 } from '../../../src/core/raft/types.ts'
@@ -62,7 +61,6 @@ export class Node {
   alive = true
   /** The replica starts with it. */
   loss: Loss | undefined
-  role: Role = 'follower'
 
   constructor(id: ReplicaId, hardState: HardState, snapshot: SnapshotMetadata, open: OpenRaft) {
     this.id = id
@@ -79,12 +77,8 @@ type OpenRaft = (node: Node) => Raft
 export interface GroupOptions {
   readonly seed: string
   readonly replicas: number
-  /** Learners come after the voters. */
-  readonly learners?: number
   readonly raft?: Partial<RaftOptions>
   readonly observer?: Observer
-  /** Receives one line per event, for golden traces. */
-  readonly trace?: (line: string) => void
   /** Batches are durable as soon as they are written. */
   readonly syncAtOnce: boolean
 }
@@ -102,11 +96,10 @@ export class Group {
   constructor(options: GroupOptions) {
     this.#options = options
     this.random = seededRandom(options.seed)
-    const count = options.replicas + (options.learners ?? 0)
-    const members = Array.from({ length: count }, (_, i) => ({
+    const members = Array.from({ length: options.replicas }, (_, i) => ({
       replica: i + 1,
       node: `node${i + 1}`,
-      voter: i < options.replicas
+      voter: true
     }))
     const snapshot: SnapshotMetadata = { index: 1, term: 1, configuration: { members } }
     for (const { replica } of members) this.#add(replica, { term: 1, vote: 0 }, snapshot)
@@ -115,14 +108,12 @@ export class Group {
   /** Creates an empty replica that can be added to the group. */
   join(): ReplicaId {
     const id = ++this.#latest
-    this.#trace(`  ${id} is new`)
     this.#add(id, { term: 0, vote: 0 }, { index: 0, term: 0, configuration: { members: [] } })
     return id
   }
 
   /** Deletes the replica. Its id is never reused. */
   leave(id: ReplicaId): void {
-    this.#trace(`  ${id} leaves`)
     this.nodes.delete(id)
   }
 
@@ -167,7 +158,6 @@ export class Group {
     const node = this.node(id)
     if (!node.alive) return false
     const proposed = node.raft.propose(data, kind)
-    if (!proposed.accepted) this.#trace(`  ${id} refuses: ${proposed.reason}`)
     this.drain(node)
     return proposed.accepted
   }
@@ -178,8 +168,6 @@ export class Group {
     if (packet === undefined) return
     if (packet.type === 'message') {
       const { message } = packet
-      const isAlive = this.nodes.get(message.to)?.alive === true
-      this.#trace(`  ${showMessage(message)}${isAlive ? '' : ' (down)'}`)
       this.step(message.to, { type: 'receive', message })
     } else this.#install(packet)
   }
@@ -199,7 +187,6 @@ export class Group {
     for (const message of messagesAfterPersist) this.#send(message)
     if (batch.persists) {
       const last = entries[entries.length - 1] ?? reset
-      if (!this.#options.syncAtOnce) this.#trace(`  ${node.id} synced ${showRecords(batch.ready)}`)
       const index = last?.index ?? 0
       node.raft.step({ type: 'persisted', hardState, index, term: last?.term ?? 0 })
       this.drain(node)
@@ -227,7 +214,6 @@ export class Group {
     node.writtenLog = node.durableLog.copy()
     node.raft = this.#open(node)
     node.alive = true
-    node.role = 'follower'
     this.drain(node)
   }
 
@@ -240,7 +226,6 @@ export class Group {
     node.raft.step({ type: 'compact', snapshot })
     node.writtenLog.compact(snapshot)
     node.batches.push({ type: 'compact', snapshot })
-    this.#trace(`  ${id} log begins after ${snapshot.index}/${snapshot.term}`)
     this.drain(node)
   }
 
@@ -250,7 +235,6 @@ export class Group {
     for (let ready = node.raft.ready(); ready !== undefined; ready = node.raft.ready()) {
       this.#handleReady(node, ready)
     }
-    this.#showRole(node)
     this.#options.observer?.onStep(node)
     if (this.#options.syncAtOnce) while (this.sync(node));
   }
@@ -266,7 +250,6 @@ export class Group {
     }
     for (const entry of ready.committed) this.#apply(node, entry)
     for (const to of ready.snapshotsNeeded) {
-      this.#trace(`  ${node.id} wants a snapshot for ${to}`)
       const { term } = node.raft.status
       this.network.push({ type: 'snapshot', from: node.id, to, term, state: node.state })
     }
@@ -281,14 +264,12 @@ export class Group {
     const snapshot = { index, term, configuration }
     const items = kind === 'command' ? [...node.state.items, text] : node.state.items
     node.state = { snapshot, items }
-    this.#trace(`  ${node.id} applies ${index}/${term} ${text}`)
     this.#options.observer?.onApply(node, entry)
   }
 
   #install(packet: Extract<Packet, { type: 'snapshot' }>): void {
     const { from, to, term, state } = packet
     const node = this.nodes.get(to)
-    this.#trace(`  ${from}->${to} snapshot ${state.snapshot.index}/${state.snapshot.term}`)
     if (node?.alive === true && state.snapshot.index > node.state.snapshot.index) {
       node.durableState = state
       node.state = state
@@ -327,61 +308,8 @@ export class Group {
     const start = node.durableLog.start(node.durableState.snapshot.index, stable)
     return new Raft(options, { ...start, loss: node.loss })
   }
-
-  #showRole(node: Node): void {
-    const { role, term } = node.raft.status
-    if (role === node.role) return
-    node.role = role
-    this.#trace(`  ${node.id} is ${role} in term ${term}`)
-  }
-
-  #trace(line: string): void {
-    this.#options.trace?.(line)
-  }
 }
 
 function conflicts(log: LogImage, snapshot: SnapshotMetadata): boolean {
   return log.snapshot.index <= snapshot.index && log.term(snapshot.index) !== snapshot.term
-}
-
-function showRecords({ reset, entries, hardState }: Ready): string {
-  const parts: string[] = []
-  if (reset !== undefined) parts.push(`reset=${reset.index}/${reset.term}`)
-  if (entries.length > 0) parts.push(`entries=${showEntries(entries)}`)
-  if (hardState !== undefined) parts.push(`term=${hardState.term} vote=${hardState.vote}`)
-  return parts.join(' ')
-}
-
-const showEntries = (entries: readonly Entry[]): string =>
-  entries.map(({ index, term }) => `${index}/${term}`).join(',')
-
-function showMessage(message: Message): string {
-  const { from, to, term, type } = message
-  return `${from}->${to} ${type} term=${term}${showFields(message)}`
-}
-
-function showFields(message: Message): string {
-  switch (message.type) {
-    case 'append': {
-      const { previousIndex, previousTerm, commit, entries } = message
-      const shown = entries.length > 0 ? ` entries=${showEntries(entries)}` : ''
-      return ` after=${previousIndex}/${previousTerm} commit=${commit}${shown}`
-    }
-    case 'append-reply': {
-      const { rejected, index, hintIndex, hintTerm } = message
-      return rejected ? ` refused=${index} hint=${hintIndex}/${hintTerm}` : ` match=${index}`
-    }
-    case 'heartbeat':
-      return ` commit=${message.commit}`
-    case 'vote':
-    case 'pre-vote': {
-      const { lastIndex, lastTerm, transfer } = message
-      return ` last=${lastIndex}/${lastTerm}${transfer ? ' transfer' : ''}`
-    }
-    case 'vote-reply':
-    case 'pre-vote-reply':
-      return message.rejected ? ' refused' : ' granted'
-    default:
-      return ''
-  }
 }
