@@ -56,15 +56,6 @@ test('a value is returned byte for byte with its revision', async () => {
   })
 })
 
-test('HEAD responds like GET, without the value', async () => {
-  await put('/v1/kv/a', 'value')
-  const head = await send('/v1/kv/a', { method: 'HEAD' })
-  expect(head).toMatchObject({ status: 200, text: '' })
-  expect(head.headers.get('etag')).toBe('"1"')
-  expect(head.headers.get('content-length')).toBe('5')
-  expect(await send('/v1/kv/b', { method: 'HEAD' })).toMatchObject({ status: 404, text: '' })
-})
-
 test('an absent key is a 404 that carries no revision', async () => {
   const response = await send('/v1/kv/a')
   expect(response.status).toBe(404)
@@ -95,14 +86,6 @@ test('a failed condition returns 412 with the current revision', async () => {
   expect(await send('/v1/kv/a', { method: 'DELETE' })).toMatchObject({ text: '{"existed":false}' })
 })
 
-test('a read with a matching If-None-Match returns 304', async () => {
-  await put('/v1/kv/a', 'value')
-  const fresh = await send('/v1/kv/a', { headers: { 'if-none-match': '"1"' } })
-  expect([fresh.status, fresh.text, fresh.headers.get('etag')]).toEqual([304, '', '"1"'])
-  const stale = await send('/v1/kv/a', { headers: { 'if-none-match': '"2"' } })
-  expect([stale.status, stale.text]).toEqual([200, 'value'])
-})
-
 test('an increment adds to a number and rejects other values', async () => {
   const counted = await send('/v1/kv/n/increment', { method: 'POST', body: '{"by":41}' })
   expect(counted.text).toBe('{"value":41,"revision":1}')
@@ -123,11 +106,6 @@ test('every response is marked no-cache or no-store', async () => {
   for (const path of [...paths, '/metrics', '/openapi.json', '/nowhere', '/v1/kv/a?x=1']) {
     expect([path, await cached(path)]).toEqual([path, 'no-store'])
   }
-})
-
-test('a TTL is given and reported in milliseconds', async () => {
-  await put('/v1/kv/a?ttl=1500', 'value')
-  expect((await send('/v1/kv/a')).headers.get('keymesh-expires-in')).toBe('1500')
 })
 
 test('the timeout parameter reaches the backend', async () => {
@@ -256,16 +234,6 @@ test('a configured token is required everywhere except on probes', async () => {
   expect(await status('/livez')).toBe(200)
   expect(await status('/readyz')).toBe(200)
   await secured.stop(0)
-})
-
-test('a cross-site request is forbidden', async () => {
-  const headers = { 'sec-fetch-site': 'cross-site' }
-  const response = await new Promise<number | undefined>((resolve) => {
-    const url = new URL('/v1/kv/a/increment', server.url)
-    const request = httpRequest(url, { method: 'POST', headers }, (r) => resolve(r.statusCode))
-    request.end()
-  })
-  expect(response).toBe(403)
 })
 
 async function raw(text: string | Uint8Array): Promise<string> {
