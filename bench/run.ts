@@ -43,13 +43,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     program: 'growth/run-plot.ts',
     usesSources: true
   },
-  processes: { about: 'one process per machine against several' },
-  micro: { about: 'each component of the write path', usesSources: true },
-  'micro:cluster': {
-    about: 'CPU time per call in simulated clusters',
-    program: 'micro/cluster.ts',
-    usesSources: true
-  }
+  processes: { about: 'one process per machine against several' }
 }
 
 const HELP = [

@@ -34,7 +34,7 @@ export function keyCountOf([low = 0, high = 0]: Uint8Array): number {
 
 /**
  * Layout: count · group, applied index, read with its length. The list is empty if the leader could
- * not read all keys at once. It is written by hand for speed; see bench/micro/layouts.ts.
+ * not read all keys at once. It is written by hand for speed.
  */
 export function encodeReads(reads: readonly EncodedRead[]): Uint8Array {
   const writer = new ByteWriter(reads.reduce((sum, { read }) => sum + read.length + 16, 2))

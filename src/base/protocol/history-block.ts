@@ -68,7 +68,7 @@ export interface PageDifference {
  * - for a page: row key · [bytes before] · [bytes after] · [lengths of the two kept ranges]
  * - for a flush: section · [floor before] · [floor after]
  *
- * The changes are written and read by hand for speed; see bench/micro/layouts.ts.
+ * The changes are written and read by hand for speed.
  */
 
 export const FLAG = {

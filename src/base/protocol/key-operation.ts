@@ -120,7 +120,7 @@ export const isCopiedPut = (write: DataOperation): write is CopiedPut =>
 
 type Options = PutExpiry & Pick<Put, 'ifRevision'>
 
-/** These are written by hand for speed; see bench/micro/layouts.ts. */
+/** These are written by hand for speed. */
 const USUAL_CODECS: Codecs<Exclude<DataOperation, Touch>> = {
   put: {
     tags: [PUT, ENCODED_PUT, PAGED_PUT, COPIED_PUT],

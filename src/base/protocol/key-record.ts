@@ -60,8 +60,7 @@ export function headerLength(head: Uint8Array): number {
 }
 
 /**
- * Throws Malformed. The value is a view into `bytes`. It is written by hand for speed; see
- * bench/micro/layouts.ts.
+ * Throws Malformed. The value is a view into `bytes`. It is written by hand for speed.
  */
 export function decodeRecord(bytes: Uint8Array): KeyRecord {
   const reader = new ByteReader(bytes)

@@ -36,8 +36,7 @@ const LOG_NUMBER = integerIn(0, LOG_NUMBER_MAX)
 /** The id of a log, and those of two of its replicas. */
 const ROUTE = { group: integer, from: integer, to: integer }
 
-// Every strong read waits for a confirmation, so its frames are written by hand for speed; see
-// bench/micro/layouts.ts.
+// Every strong read waits for a confirmation, so its frames are written by hand for speed.
 
 /** Asks replica `to` to confirm that `from` is still its leader in `term` (ReadIndex). */
 export type ConfirmGroup = Readonly<Record<keyof typeof ROUTE | 'term', number>>

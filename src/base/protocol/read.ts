@@ -55,7 +55,7 @@ const HAS_ATTRIBUTES = 8
  *   4       observed expiry: revision · expiresAt
  *   … | 8   with 1: attributes precede the value (version 2 and later)
  *
- * It is written by hand for speed; see bench/micro/layouts.ts.
+ * It is written by hand for speed.
  */
 export function encodeRead(
   record: StoredRecord | undefined,

@@ -24,7 +24,7 @@ import { LOCK_RESULTS } from './lock.ts'
 import type { Codec } from './operation-codec.ts'
 import type { Stamp } from './stamp.ts'
 
-// The codecs of the usual results are written by hand for speed; see bench/micro/layouts.ts.
+// The codecs of the usual results are written by hand for speed.
 
 /**
  * The writes of a batch of Redis commands share one revision, except those over an expired key,

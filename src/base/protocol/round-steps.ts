@@ -47,7 +47,7 @@ const VOTES = list(TRANSACTION_GROUPS_MAX, VOTE)
 const REFUSAL = maybe(ABORT_REASON)
 const IDEMPOTENT = maybe(IDEMPOTENT_TRANSACTION)
 
-// Members are written by hand for speed; see bench/micro/layouts.ts.
+// Members are written by hand for speed.
 
 const memberSize = ({ parts, predecessors }: Member): number =>
   96 + PARTS.size(parts) + 16 * predecessors.length

@@ -82,7 +82,7 @@ function readContent(reader: ByteReader): Content {
   return { value: reader.bytes(VALUE_BYTES_MAX), expiresAt, attributes }
 }
 
-// Contents and records are written by hand, like the entries of a scan; see bench/micro/layouts.ts.
+// Contents and records are written by hand, like the entries of a scan.
 export const CONTENT = layout<Content>({
   size: ({ value }) => 32 + value.length,
   write: writeContent,

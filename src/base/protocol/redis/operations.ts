@@ -46,7 +46,7 @@ export interface StoreBatch {
   readonly answers: readonly Answer[]
 }
 
-// The commands of each Redis write are written by hand for speed; see bench/micro/layouts.ts.
+// The commands of each Redis write are written by hand for speed.
 
 const EVALUATE: Codec<{ readonly type: 'evaluate'; readonly program: Uint8Array }> = {
   tags: [64],
