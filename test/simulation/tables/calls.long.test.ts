@@ -85,12 +85,12 @@ test('columns beside the key are conditions', () =>
   }))
 
 test('a mismatch that follows from an outdated read causes a retry', () =>
-  run(async (db) => {
+  run(async (db, { clients: [kv] }) => {
     await db.orders.insert(ADA)
     const paid = { ...ADA, status: 'paid' } as const
     const deleted = db.transaction(async (tx, { attempt }) => {
       await Promise.all([tx.orders.get(ADA), tx.orders.find()])
-      if (attempt === 1) await db.orders.upsert(paid)
+      if (attempt === 1) await kv.outsideTransaction(() => db.orders.upsert(paid))
       return await tx.orders.delete(paid)
     })
     expect(await deleted).toBe(true)
