@@ -20,12 +20,13 @@ interface Surroundings {
 }
 
 const STORAGE = Symbol.for(`keymesh.callbacks.${RELEASE}`)
-/** All copies of the package share the storage, so that a layer can come from any of them. */
-const shared: Partial<Record<symbol, AsyncLocalStorage<Surroundings>>> = globalThis
-shared[STORAGE] ??= new AsyncLocalStorage()
-const storage = shared[STORAGE]
+/** It is kept on `process`, so that the layers of all copies of the package see the same one. */
+const storage: AsyncLocalStorage<Surroundings> =
+  Reflect.get(process, STORAGE) ?? new AsyncLocalStorage()
+Reflect.set(process, STORAGE, storage)
 
 let observers = 0
+let isListening = false
 const FLAGS = [process.env.NODE_OPTIONS, ...process.execArgv].join(' ')
 const REJECTION_MODE = FLAGS.match(/(?<=--unhandled[-_]rejections[= ]+"?)[\w-]+/g)?.at(-1)
 /** In the other modes, only a listener learns of a rejection. */
@@ -39,9 +40,8 @@ export class CallbackContext {
 
   constructor(callback: RunningCallback) {
     this.callback = callback
-    if (observers++ > 0) return
     // These only observe. The process handles a rejection, or ends, as it would without them.
-    process.on('uncaughtExceptionMonitor', onUncaught)
+    if (observers++ === 0) process.on('uncaughtExceptionMonitor', onUncaught)
     if (!RAISES_REJECTIONS || process.listenerCount('unhandledRejection') > 0) listen()
   }
 
@@ -106,11 +106,14 @@ function report(error: unknown): void {
 
 /** Test runners ignore a rejection if they see another listener, so ours leave while theirs run. */
 function listen(): void {
+  if (isListening) return
+  isListening = true
   process.prependListener('unhandledRejection', beforeOtherListeners)
   process.on('unhandledRejection', listen)
 }
 
 function stopListening(): void {
+  isListening = false
   process.off('unhandledRejection', beforeOtherListeners)
   process.off('unhandledRejection', listen)
 }

@@ -23,13 +23,7 @@ export function lazyTable(
   opener: TableOpener,
   opening?: Opening
 ): Table<TableTypes> & Pick<TableClient, typeof INTERNALS> {
-  const client = internalsOf(opener.store, 'openTables()')
-  const access = accessTo(opener, opening)
-  // An enclosing transaction must not commit while the call waits for its table.
-  const withTable: WithTable = (options, call) => {
-    const result = access(options, call)
-    return enclosingAttempt(client.context)?.work.waitFor(result) ?? result
-  }
+  const withTable = accessTo(opener, opening)
   const whenCreated = async (options: CallOptions) => {
     await opening?.wait(options)
     return await opener.whenCreated(options)
@@ -41,7 +35,7 @@ export function lazyTable(
       return await withTable(options, (table) => method(table).call(table, own, options))
     }
   return {
-    [INTERNALS]: client,
+    [INTERNALS]: internalsOf(opener.store, 'openTables()'),
     get: forward((table) => table.get),
     find: forward((table) => table.find),
     count: forward((table) => table.count),
@@ -73,7 +67,8 @@ export function lazyTable(
 
 /** Only the tables of `bindTables`, which have an `opening`, outlast a drop. */
 function accessTo(opener: TableOpener, opening: Opening | undefined): WithTable {
-  return async (options, call) => {
+  const { context } = internalsOf(opener.store, 'openTables()')
+  const access: WithTable = async (options, call) => {
     const limits = callOf(options)
     const run = (feeds: RowFeeds) => call(new TableClient(feeds, opener.definition))
     if (opening === undefined) return await run(await opener.open(limits))
@@ -83,6 +78,11 @@ function accessTo(opener: TableOpener, opening: Opening | undefined): WithTable 
       limits,
       async () => await run(await opener.openLatest(limits))
     )
+  }
+  // An enclosing transaction must not commit while the call waits for its table.
+  return (options, call) => {
+    const result = access(options, call)
+    return enclosingAttempt(context)?.work.waitFor(result) ?? result
   }
 }
 

@@ -28,6 +28,16 @@ test.each([
   expect([run.stdout, run.status], run.stderr).toEqual(['seen\n', code])
 })
 
+test('a callback learns of a rejection if a listener was added during another callback', () => {
+  const program = `
+    const { CallbackContext: Earlier } = await import('${MODULE}')
+    new Earlier({ onUnhandled() {} })
+    process.on('unhandledRejection', () => {})
+    ${PROGRAM}`
+  const args = ['--input-type=module', '--eval', program]
+  expect(spawnSync(process.execPath, args, { encoding: 'utf8' }).stdout).toBe('seen\n')
+})
+
 test('the mode warn-with-error-code still prints the rejection', () => {
   const args = ['--unhandled-rejections=warn-with-error-code', '--input-type=module', '-e', PROGRAM]
   const { stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
