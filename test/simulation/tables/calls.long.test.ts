@@ -253,6 +253,7 @@ test('old and new code share a table', () =>
     await db.orders.insert({ ...BOB, currency: 'CHF' })
     await old.orders.update(BOB, { status: 'paid' })
     expect((await db.orders.find()).rows.map(({ currency }) => currency)).toEqual(['EUR', 'CHF'])
+    await old.orders.upsert(ADA)
     expect([await db.orders.rewrite(), await db.orders.rewrite()]).toEqual([1, 0])
     expect((await db.orders.find({ where: { currency: 'EUR' } })).rows).toMatchObject([ADA])
     await expect(openTables(kv, { orders: defineTable({ schema, key: 'id' }) })).rejects.toThrow(
