@@ -1,5 +1,4 @@
 import process from 'node:process'
-import { setFlagsFromString } from 'node:v8'
 
 // Runs the `keymesh` command as a child process that stops when its parent exits or is killed.
 
@@ -8,6 +7,4 @@ process.channel?.unref()
 process.once('disconnect', () => process.kill(process.pid, 'SIGTERM'))
 // Tests and benchmarks set MEMBER_PROGRAM to run another build.
 const program = process.env.MEMBER_PROGRAM ?? new URL('../bin/keymesh.js', import.meta.url).href
-// Without this, the releases up to 0.4.0 can abort on Node.js 26 (src/base/platform/crc32.ts).
-if (process.env.MEMBER_PROGRAM) setFlagsFromString('--no-turbo-fast-api-calls')
 await import(program)

@@ -34,6 +34,8 @@ export interface ClusterOptions {
   readonly logs?: number
   /** The cluster's subdirectory in the directory of its owner. */
   readonly name?: string
+  /** The loopback address of libp2p. Default: 127.0.0.1. */
+  readonly host?: string
   readonly portsOf?: (node: number) => Ports
   /** Further arguments of `keymesh start`. */
   readonly args?: readonly string[]
@@ -113,9 +115,7 @@ export class ProcessCluster {
     const seeds = this.seeds.flatMap((seed) => ['--seed', seed])
     const program = fileURLToPath(this.#options.program ?? PROGRAM)
     const env = { ...process.env, ...this.#options.environment }
-    // Earlier releases need this flag; see member.ts.
-    const flags = this.#options.program ? ['--no-turbo-fast-api-calls'] : []
-    const argv = [...flags, program, ...args, ...seeds]
+    const argv = [program, ...args, ...seeds]
     return (await promisify(execFile)(process.execPath, argv, { env })).stdout
   }
 
@@ -213,10 +213,10 @@ export class ProcessCluster {
   }
 
   #spawn(i: number, extraArgs: readonly string[], program = this.#options.program): NodeProcess {
-    const { args = [], launcher = [], portsOf, preload } = this.#options
+    const { args = [], launcher = [], host = '127.0.0.1', portsOf, preload } = this.#options
     const { p2p = 0, http = 0, redis, announced } = portsOf?.(i) ?? {}
     const data = this.directoryOf(i)
-    const own = ['--data', data, '--listen', `/ip4/127.0.0.1/tcp/${p2p}`]
+    const own = ['--data', data, '--listen', `/ip4/${host}/tcp/${p2p}`]
     own.push('--http', `127.0.0.1:${http}`, ...args, ...extraArgs)
     if (redis !== undefined) own.push('--redis', String(redis))
     if (announced !== undefined) own.push('--announce', `127.0.0.1:${announced}`)

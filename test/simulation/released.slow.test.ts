@@ -5,7 +5,7 @@ import {
   type PlacementStatusOutcome
 } from '../../src/client/operations/cluster/cluster-admin.ts'
 import type { RequestRouter } from '../../src/client/routing/request-router.ts'
-import type { SimulatedNode } from '../../src/testing/simulation/node.ts'
+import { addressOf, type SimulatedNode } from '../../src/testing/simulation/node.ts'
 import { RecordingLogger } from '../support/server/recording-logger.ts'
 import {
   awaitResult,
@@ -121,6 +121,17 @@ test.skipIf(latest === undefined)('a node that skips a version logs why, and can
   expect(cluster.runTo(20_000, () => cluster.isHealthy)).toBe(true)
   expect(missingKeys(cluster, 20)).toEqual([])
   expect(cluster.network.malformed).toEqual([])
+})
+
+test.skipIf(latest === undefined)('a client of version 6 is told to update', () => {
+  const { sim, network } = startCluster('old client', 1, 0, { replicas: 1 })
+  const process = sim.spawn('old client')
+  const transport = network.endpoint(process, 'old', 'client', '')
+  const seeds = [addressOf('node1')]
+  const driver = new (latest as Released).Driver({ ...process, transport, seeds, version: 6 })
+  driver.start(() => expect.fail('the client has connected'))
+  sim.runUntil(sim.now + 5_000)
+  expect(driver.connectionProblem).toMatch(/the node runs version 8.*Update this client/)
 })
 
 test.skipIf(latest === undefined)('an upgrade fails under a released leader', () => {

@@ -4,7 +4,6 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { runCommand } from '../../support/processes/command.ts'
 import { get, NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
-import { releasedBuild } from '../../support/processes/released.ts'
 import { Load } from '../load.ts'
 
 // Two of three nodes are lost permanently under load, and `keymesh recover` restores the third.
@@ -216,10 +215,7 @@ test(
       string,
       string
     ]
-    // The released build writes the data, so the test also covers its format.
-    const program = releasedBuild(1)?.program
-    const environment = program === undefined ? {} : { MEMBER_PROGRAM: program }
-    const alone = sandbox.start('alone', ['--bootstrap', '--partitions', '2'], environment)
+    const alone = sandbox.start('alone', ['--bootstrap', '--partitions', '2'])
     expect((await put(await alone.ready(READY_MS_MAX), 'key', 'value')).status).toBe(200)
     alone.kill('SIGKILL')
     await alone.exited()

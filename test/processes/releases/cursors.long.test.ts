@@ -3,11 +3,10 @@ import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/connect.ts'
 import { runCommand } from '../../support/processes/command.ts'
 import { NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
-import { CURRENT_BUILD, releasedBuild } from '../../support/processes/released.ts'
+import { CLUSTER, fixtureOf, unpack } from './fixtures.ts'
 
 // Which cluster accepts a cursor: across an update, a restore and a recovery.
 
-const released = releasedBuild(4)
 const timeout = READY_MS_MAX
 
 interface Cursors {
@@ -15,17 +14,14 @@ interface Cursors {
   readonly watch: string
 }
 
-async function startNode(sandbox: NodeSandbox, name: string, build = CURRENT_BUILD) {
+async function startNode(sandbox: NodeSandbox, name: string) {
   const data = join(sandbox.directory, name)
   const args = ['--data', data, '--bootstrap', '--partitions', '2', '--warm-up', 'off']
   const ports = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0']
-  const node = sandbox.run(name, [...args, ...ports], {
-    environment: { MEMBER_PROGRAM: build.programUrl }
-  })
+  const node = sandbox.run(name, [...args, ...ports])
   const url = await node.ready(READY_MS_MAX)
   const seeds = await node.listening()
-  const run = (...words: string[]) =>
-    runCommand([...words, '--seed', seeds, '--timeout', '60s'], { program: build.program })
+  const run = (...words: string[]) => runCommand([...words, '--seed', seeds, '--timeout', '60s'])
   const must = async (...words: string[]) => expect(await run(...words)).toMatchObject({ code: 0 })
   const stop = async (): Promise<void> => {
     node.kill('SIGTERM')
@@ -34,17 +30,19 @@ async function startNode(sandbox: NodeSandbox, name: string, build = CURRENT_BUI
   return { data, url, seeds, run, must, stop }
 }
 
-type Node = Awaited<ReturnType<typeof startNode>>
+interface Node {
+  readonly seeds: string
+}
 
-async function cursorsOf({ seeds }: Node, open = connect): Promise<Cursors> {
-  await using kv = await open({ seeds, timeout })
+async function cursorsOf({ seeds }: Node): Promise<Cursors> {
+  await using kv = await connect({ seeds, timeout })
   const first = await kv.changes().next()
   return { moment: first.value.cursor, watch: (await kv.watch({ prefix: '' }).next()).value.cursor }
 }
 
 /** For a feed and for a watch, the type of the first item or the code of the error. */
-async function resume({ seeds }: Node, cursors: Cursors, initial = false, open = connect) {
-  await using kv = await open({ seeds, timeout })
+async function resume({ seeds }: Node, cursors: Cursors, initial = false) {
+  await using kv = await connect({ seeds, timeout })
   const feed = kv.changes({ from: cursors.moment, initial })
   const watch = kv.watch({ prefix: '', from: cursors.watch, initial })
   const firstOf = (items: AsyncIterator<{ type: string }>): Promise<string> =>
@@ -58,33 +56,17 @@ async function resume({ seeds }: Node, cursors: Cursors, initial = false, open =
 const ACCEPTED = ['progress', 'progress']
 const REFUSED = ['invalid_argument', 'invalid_argument']
 
-test.skipIf(released === undefined)(
-  'clusters that version 4 formed at once keep their old cursors, and then have their own',
-  async () => {
-    await using sandbox = new NodeSandbox()
-    const old: { connect: typeof connect } = await import(released?.module('client/index.js') ?? '')
-    const update = async (name: string) => {
-      const before = await startNode(sandbox, name, released)
-      await before.must('cluster', 'set', 'history', '1h')
-      const cursors = await cursorsOf(before, old.connect)
-      await before.stop()
-      return { node: await startNode(sandbox, name), cursors }
-    }
-    const [staging, production] = await Promise.all([update('staging'), update('production')])
-    const { node } = staging
-    for (const own of [staging.cursors, await cursorsOf(node, old.connect)])
-      expect(await resume(node, own, false, old.connect)).toEqual(ACCEPTED)
-
-    for (const each of [staging, production]) await each.node.must('cluster', 'upgrade')
-    expect(await resume(node, staging.cursors)).toEqual(ACCEPTED)
-    const cursors = await cursorsOf(node)
-    expect(cursors.moment).toMatch(/^m1-[0-9a-f]{32}-/)
-    expect(await resume(node, cursors)).toEqual(ACCEPTED)
-    expect(await resume(production.node, cursors)).toEqual(REFUSED)
-    const restore = await production.node.run('restore', '--at', cursors.moment, '--yes')
-    expect(restore).toMatchObject({ code: 2, stderr: expect.stringContaining('another cluster') })
-  }
-)
+test('a cluster that version 4 has formed names itself by its whole id', async () => {
+  await using sandbox = new NodeSandbox()
+  unpack(fixtureOf(4, 'cluster.tar.zst'), sandbox.directory)
+  const cluster = sandbox.cluster(CLUSTER)
+  await cluster.restartExited()
+  const node = { seeds: cluster.seeds.join() }
+  const cursors = await cursorsOf(node)
+  // Its first digits are those of all clusters that were formed in the same minute.
+  expect(cursors.moment).toMatch(/^m1-[0-9a-f]{32}-/)
+  expect(await resume(node, cursors)).toEqual(ACCEPTED)
+})
 
 test('new clusters that are formed at once refuse the cursors of each other', async () => {
   await using sandbox = new NodeSandbox()
@@ -96,9 +78,6 @@ test('new clusters that are formed at once refuse the cursors of each other', as
   await cursorsOf(production)
   const cursors = await cursorsOf(staging)
   expect(await resume(production, cursors)).toEqual(REFUSED)
-  if (released === undefined) return
-  const old: { connect: typeof connect } = await import(released.module('client/index.js'))
-  expect(await resume(staging, cursors, false, old.connect)).toEqual(ACCEPTED)
 })
 
 test('after a restore and after a recovery, readers with initial start over', async () => {

@@ -41,11 +41,6 @@ test('S3 works during an update, and released programs keep tags', async ({ skip
 
   const removeKey = (id: string) =>
     runCommand(['s3', 'remove-key', id, '--seed', cluster.seeds.join(), '--timeout', '60s'])
-  const early = await removeKey(
-    JSON.parse(await cluster.run('s3', 'add-key', '--json')).accessKeyId
-  )
-  expect(early).toMatchObject({ code: 0, stderr: expect.stringContaining('a restore can bring') })
-
   for (const i of [1, 2]) await cluster.update(i, CURRENT_BUILD.programUrl)
   const args = ['cluster', 'upgrade', '--seed', cluster.seeds.join(), '--timeout', '60s']
   expect(await runCommand(args)).toMatchObject({ code: 0 })

@@ -6,6 +6,7 @@ import { z } from 'zod'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
 import type * as ClientModule from '../../../src/client/index.ts'
 import type * as FilesModule from '../../../src/layers/files/index.ts'
+import type * as QueueModule from '../../../src/layers/queue/index.ts'
 import type * as TablesModule from '../../../src/layers/tables/index.ts'
 import type * as TokensModule from '../../../src/layers/tokens/index.ts'
 import { type Run, runCommand } from '../../support/processes/command.ts'
@@ -28,10 +29,10 @@ const LARGE_LIST = Array.from({ length: 2_000 }, (_, i) => `item ${i}`)
 const APP = { prefix: 'app/' }
 
 /** The cursors of a snapshot and of a watch, for the same state. */
-type Cursors = Readonly<Record<'moment' | 'watch', string>>
+export type Cursors = Readonly<Record<'moment' | 'watch', string>>
 
 /** What programs keep outside the cluster. */
-type Tokens = Readonly<Record<'session' | 'scan' | 'visitor', string>>
+export type Tokens = Readonly<Record<'session' | 'scan' | 'visitor', string>>
 
 /** Writes and checks one example of each kind of data, with the library and command of a build. */
 export class SampleData {
@@ -89,10 +90,7 @@ export class SampleData {
   /** Checks the result of `write` and `change`. */
   async check(token: string): Promise<void> {
     const [kv, redis, files, people] = await this.#stores()
-    deepEqual(await kv.getMany(KEYS), KEYS)
-    equal(await kv.count({ prefix: 'app/' }), KEYS.length)
-    deepEqual(await kv.getMany(['large', 'counter']), [LARGE_VALUE, 8])
-    deepEqual(await kv.getMany(['deleted', 'expired']), [undefined, undefined])
+    await checkKeys(kv)
     for (const ms of [(await kv.getEntry('expiring'))?.expiresIn ?? 0, await redis.pttl('string')])
       ok(ms > 0.9 * TTL_MS && ms <= TTL_MS, `a TTL of ${TTL_MS} ms has become ${ms} ms`)
 
@@ -117,6 +115,27 @@ export class SampleData {
   /** Not part of `check`, because the backups before version 5 lack this value. */
   async checkMediumValue(): Promise<void> {
     equal(await this.kv.get('medium'), MEDIUM_VALUE)
+  }
+
+  /** Leaves a dead letter, a job that has failed once, and a job with a key. */
+  async writeJobs(): Promise<void> {
+    const jobs = await this.#queue()
+    await jobs.add('dead')
+    equal(await runJob(jobs, 1, 'final'), 'dead 1')
+    await jobs.add('failed')
+    equal(await runJob(jobs, 2, 'temporary'), 'failed 1')
+    await jobs.add('keyed', { key: 'k' })
+  }
+
+  /** Runs all that `writeJobs` has left. */
+  async checkJobs(): Promise<void> {
+    const jobs = await this.#queue()
+    const { value: letter } = await jobs.deadLetters().next()
+    deepEqual([letter?.value, letter?.error], ['dead', 'Error: final'])
+    await jobs.retry(letter.id)
+    const runs = [await runJob(jobs, 2), await runJob(jobs, 2), await runJob(jobs, 2)]
+    deepEqual(runs.sort(), ['dead 1', 'failed 2', 'keyed 1'])
+    equal(await jobs.cancel('k'), false)
   }
 
   async awaitKeyIndex(): Promise<void> {
@@ -226,6 +245,11 @@ export class SampleData {
     return await fetch(`${await this.#node.ready(READY_MS_MAX)}/v1/kv${path}`, request)
   }
 
+  async #queue(): Promise<QueueModule.Queue<string>> {
+    const { queue }: typeof QueueModule = await import(this.#build.module('layers/queue/index.js'))
+    return queue<string>(this.kv, 'jobs')
+  }
+
   async #stores() {
     const { module } = this.#build
     const files: typeof FilesModule = await import(module('layers/files/index.js'))
@@ -236,6 +260,26 @@ export class SampleData {
     const { people } = await tables.openTables(this.kv, { people: definition })
     return [this.kv, this.#redis, await files.openFiles(this.kv), people] as const
   }
+}
+
+/** The part of `SampleData.check` that every release can store. */
+export async function checkKeys(kv: ClientModule.KeyMesh): Promise<void> {
+  deepEqual(await kv.getMany(KEYS), KEYS)
+  equal(await kv.count(APP), KEYS.length)
+  deepEqual(await kv.getMany(['large', 'counter']), [LARGE_VALUE, 8])
+  deepEqual(await kv.getMany(['deleted', 'expired']), [undefined, undefined])
+}
+
+/** Runs the next job, which fails with `problem` if there is one. Returns its value and attempt. */
+async function runJob(jobs: QueueModule.Queue<string>, attempts: number, problem?: string) {
+  const stop = new AbortController()
+  let seen = ''
+  await jobs.work({ attempts, backoff: 0, signal: stop.signal }, ({ value, attempt }) => {
+    seen = `${value} ${attempt}`
+    stop.abort()
+    if (problem !== undefined) throw new Error(problem)
+  })
+  return seen
 }
 
 export async function withSampleData<T>(

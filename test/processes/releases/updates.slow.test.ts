@@ -1,20 +1,14 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
-import type { NodeProcess } from '../../../cluster/nodes.ts'
-import type { ProcessCluster } from '../../../cluster/process-cluster.ts'
-import type * as ClientModule from '../../../src/client/index.ts'
+import { fixedPorts, type ProcessCluster } from '../../../cluster/process-cluster.ts'
 import { longTest } from '../../long-test.ts'
 import { scaled } from '../../scale.ts'
 import { ClientLoad } from '../../support/processes/client-load.ts'
 import { BIN, runCommand } from '../../support/processes/command.ts'
-import { NodeSandbox, put, READY_MS_MAX } from '../../support/processes/harness.ts'
-import {
-  CURRENT_BUILD,
-  LATEST_RELEASE,
-  type Release,
-  releasedBuild
-} from '../../support/processes/released.ts'
+import { NodeSandbox } from '../../support/processes/harness.ts'
+import { CURRENT_BUILD, LATEST_RELEASE, releasedBuild } from '../../support/processes/released.ts'
+import { CLUSTER, fixtureOf, unpack } from './fixtures.ts'
 
-// Runs nodes, data and clients of the released builds together with the current build.
+// Runs nodes and clients of the previous release together with the current build.
 // test/torture/updates.ts tests a complete rolling update, a rollback and the cluster upgrade.
 
 const CURRENT = CURRENT_BUILD.module('client/index.js')
@@ -22,34 +16,10 @@ const CURRENT = CURRENT_BUILD.module('client/index.js')
 /** Allows for a busy machine. */
 const LONG_TIMEOUT = ['--timeout', '60s']
 
-const KEYS = scaled(40, 300)
-
 const sandbox = new NodeSandbox()
 afterAll(() => sandbox[Symbol.asyncDispose]())
 
-async function request(url: string, line: string, body?: object): Promise<unknown> {
-  const [method = '', path = ''] = line.split(' ')
-  const json = body === undefined ? {} : { body: JSON.stringify(body) }
-  const answer = await fetch(url + path, { method, ...json })
-  return [answer.status, answer.headers.get('etag'), await answer.text()]
-}
-
-/** Reads a key with the msgpack codec. */
-async function readCounter(member: NodeProcess, key: string): Promise<unknown> {
-  const { connect, msgpack } = (await import(CURRENT)) as typeof ClientModule
-  await using kv = await connect({ seeds: await member.listening() })
-  return await kv.namespace('', { codec: msgpack() }).get(key)
-}
-
-/** Stores a value with Content-Encoding and returns the header that a read gets back. */
-async function encodingOf(url: string): Promise<string | null> {
-  const page = `${url}/v1/kv/page`
-  const headers = { 'content-encoding': 'x-own' }
-  expect((await fetch(page, { method: 'PUT', body: 'p', headers })).status).toBe(200)
-  return (await fetch(page)).headers.get('content-encoding')
-}
-
-const isMissing = releasedBuild(2) === undefined
+const isMissing = releasedBuild(LATEST_RELEASE) === undefined
 
 describe.skipIf(isMissing)('from the latest release', () => {
   // This code also runs when the suite is skipped.
@@ -60,7 +30,15 @@ describe.skipIf(isMissing)('from the latest release', () => {
   let load: ClientLoad
 
   beforeAll(async () => {
-    cluster = await sandbox.cluster({ name: 'latest', partitions: 8, program }).start()
+    cluster = await sandbox
+      .cluster({
+        name: 'latest',
+        partitions: 8,
+        logs: 2,
+        program: released?.programUrl ?? '',
+        portsOf: await fixedPorts(3)
+      })
+      .start()
     load = await ClientLoad.start(client, cluster.seeds, scaled(150, 0))
   })
   afterAll(() => Promise.all(cluster.nodes.map((_, i) => cluster.kill(i))))
@@ -90,6 +68,16 @@ describe.skipIf(isMissing)('from the latest release', () => {
     expect(load.failures).toEqual([])
   })
 
+  test('all nodes are updated under load, and the cluster is upgraded', async () => {
+    for (const node of cluster.nodes.keys()) {
+      await cluster.update(node, BIN)
+      await load.waitForCalls(50)
+    }
+    const upgrade = ['cluster', 'upgrade', '--seed', cluster.seeds.join(), ...LONG_TIMEOUT]
+    expect(await runCommand(upgrade)).toMatchObject({ code: 0 })
+    await load.waitForCalls(100)
+  }, 300_000)
+
   test('no call failed and no acknowledged write was lost', async () => {
     await load.stop()
     expect(load.failures).toEqual([])
@@ -99,54 +87,17 @@ describe.skipIf(isMissing)('from the latest release', () => {
   })
 })
 
-test.skipIf(isMissing).each(scaled<Release[]>([2], [1, 2, 3, 4, 5, 6]))(
-  'data of version %i is readable, and an upgrade locks out that build',
-  async (version) => {
-    const environment = { MEMBER_PROGRAM: releasedBuild(version)?.program ?? '' }
-    const name = `single-${version}`
-    const old = sandbox.start(name, ['--bootstrap', '--partitions', '4'], environment)
-    const before = await old.ready(READY_MS_MAX)
-    await Promise.all(Array.from({ length: KEYS }, (_, i) => put(before, `k${i}`, `v${i}`)))
-    await request(before, 'POST /v1/kv/hits/increment', { by: 7 })
-    await request(before, 'POST /v1/txn', {
-      ops: [
-        { put: 'a', value: '1' },
-        { put: 'b', value: '2' }
-      ]
-    })
-    await request(before, 'POST /v1/locks/held', { ttl: 600_000, owner: 'somebody' })
-    const keys = [...Array.from({ length: KEYS }, (_, i) => `k${i}`), 'hits', 'a', 'b']
-    const readAll = (url: string): Promise<unknown[]> =>
-      Promise.all(keys.map((key) => request(url, `GET /v1/kv/${key}`)))
-    const written = await readAll(before)
-    expect(written).toEqual(keys.map(() => [200, expect.any(String), expect.any(String)]))
-    old.kill('SIGKILL')
-    await old.exited()
-
-    const node = sandbox.start(name, [])
-    const url = await node.ready(READY_MS_MAX)
-    expect(await readAll(url)).toEqual(written)
-    expect(await encodingOf(url)).toBe('x-own')
-    // Version 1 does not mark counters, so msgpack decodes the ASCII digit 7.
-    const counter = (): Promise<unknown> => readCounter(node, 'hits')
-    expect(await counter()).toBe(version === 1 ? '7'.charCodeAt(0) : 7)
-    expect(await request(url, 'GET /v1/locks/held')).toMatchObject([
-      200,
-      null,
-      expect.stringContaining('"owner":"somebody"')
-    ])
-    expect(await request(url, 'POST /v1/cluster/upgrade')).toMatchObject([
-      200,
-      null,
-      expect.stringContaining('"clusterVersion":8')
-    ])
-    expect(await readAll(url)).toEqual(written)
-    await request(url, 'POST /v1/kv/hits/increment', { by: 1 })
-    expect(await counter()).toBe(8)
-    node.kill('SIGTERM')
-    expect(await node.exited(), node.log).toBe(0)
-    const downgraded = sandbox.start(name, [], environment)
-    expect(await downgraded.exited(), downgraded.log).toBe(2)
-    expect(downgraded.log).toMatch('written by a newer version')
+longTest(
+  'the current command says what to do if the nodes serve an older cluster',
+  async ({ skip }) => {
+    const { program, programUrl } = releasedBuild(LATEST_RELEASE) ?? skip()
+    unpack(fixtureOf(LATEST_RELEASE - 1, 'cluster.tar.zst'), sandbox.directory)
+    const cluster = sandbox.cluster({ ...CLUSTER, program: programUrl })
+    await cluster.restartExited()
+    const args = ['--seed', cluster.seeds.join(), ...LONG_TIMEOUT]
+    const advice = /runs version 6.*"keymesh cluster upgrade" with the program that the nodes run/
+    expect((await runCommand(['put', 'k', 'v', ...args])).stderr).toMatch(advice)
+    await runCommand(['cluster', 'upgrade', ...args], { program })
+    expect(await runCommand(['put', 'k', 'v', ...args])).toMatchObject({ code: 0 })
   }
 )

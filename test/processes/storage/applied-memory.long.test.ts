@@ -4,13 +4,11 @@ import { Redis } from 'ioredis'
 import { expect, test } from 'vitest'
 import { memoryLauncher } from '../../../cluster/memory-launcher.ts'
 import type { NodeProcess } from '../../../cluster/nodes.ts'
-import type { connect, KeyMesh } from '../../../src/client/index.ts'
+import { connect, type KeyMesh } from '../../../src/client/index.ts'
 import { runCommand } from '../../support/processes/command.ts'
 import { metric, NodeSandbox, READY_MS_MAX } from '../../support/processes/harness.ts'
-import { type Build, CURRENT_BUILD, releasedBuild } from '../../support/processes/released.ts'
 
 // Goal: an entry that copies more than a node's memory neither ends the node nor its next start.
-// Method: let the released build commit such an entry and die of it, or run the current one.
 
 const VALUE = randomBytes(1_000_000)
   .toString('latin1')
@@ -24,26 +22,22 @@ interface Running {
   readonly node: NodeProcess
   readonly url: string
   readonly seed: string
-  readonly program: string
   readonly kv: KeyMesh
 }
 
-async function start(sandbox: NodeSandbox, build: Build): Promise<Running> {
+async function start(sandbox: NodeSandbox): Promise<Running> {
   const ports = ['--listen', '--http', '--redis'].flatMap((flag) => [flag, '127.0.0.1:0'])
   const args = ['--data', join(sandbox.directory, 'data'), '--bootstrap', ...ports]
-  const environment = { MEMBER_PROGRAM: build.programUrl }
-  const node = sandbox.run('node', args, { environment, launcher: LAUNCHER })
+  const node = sandbox.run('node', args, { launcher: LAUNCHER })
   const url = await node.ready(READY_MS_MAX)
   const seed = await node.listening()
-  // The current client no longer speaks the protocol of version 4.
-  const client: { connect: typeof connect } = await import(build.module('client/index.js'))
-  const kv = await client.connect({ seeds: [seed], timeout: READY_MS_MAX })
-  return { node, url, seed, program: build.program, kv }
+  const kv = await connect({ seeds: [seed], timeout: READY_MS_MAX })
+  return { node, url, seed, kv }
 }
 
-async function startHistory({ seed, program }: Running): Promise<void> {
+async function startHistory({ seed }: Running): Promise<void> {
   const args = ['cluster', 'set', 'history', '1h', '--seed', seed]
-  const { code, stderr } = await runCommand(args, { program })
+  const { code, stderr } = await runCommand(args)
   expect(code, stderr).toBe(0)
 }
 
@@ -63,17 +57,16 @@ async function expectValuesAt({ kv }: Running, at: string): Promise<void> {
   for (const key of KEYS) expect((await snapshot.get(key)) === VALUE, key).toBe(true)
 }
 
-test('a directory with an entry that ended version 4 starts', { timeout: TEST_MS }, async (t) => {
-  const released = releasedBuild(4) ?? t.skip()
+test('a node that is killed after a delete of 450 MB starts', { timeout: TEST_MS }, async () => {
   await using sandbox = new NodeSandbox()
-  const old = await start(sandbox, released)
-  await fill(old)
-  await startHistory(old)
-  const before = await cursorOf(old)
-  const deleted = Promise.allSettled([deleteAll(old)])
-  await expect.poll(() => old.node.exitStatus, POLL).toBeDefined()
-  await Promise.all([old.kv.close(), deleted])
-  const current = await start(sandbox, CURRENT_BUILD)
+  const killed = await start(sandbox)
+  await fill(killed)
+  await startHistory(killed)
+  const before = await cursorOf(killed)
+  await deleteAll(killed)
+  killed.node.kill('SIGKILL')
+  await Promise.all([killed.node.exited(), killed.kv.close()])
+  const current = await start(sandbox)
   await using kv = current.kv
   expect(await kv.has(KEYS[0] as string)).toBe(false)
   await expectValuesAt(current, before)
@@ -82,7 +75,7 @@ test('a directory with an entry that ended version 4 starts', { timeout: TEST_MS
 
 test('a batch deletes 450 MB under an open snapshot', { timeout: TEST_MS }, async () => {
   await using sandbox = new NodeSandbox()
-  const running = await start(sandbox, CURRENT_BUILD)
+  const running = await start(sandbox)
   await using kv = running.kv
   await fill(running)
   await using snapshot = await kv.snapshot()
@@ -92,7 +85,7 @@ test('a batch deletes 450 MB under an open snapshot', { timeout: TEST_MS }, asyn
 
 test('EXISTS and DEL name 450 MB, with history', { timeout: TEST_MS }, async () => {
   await using sandbox = new NodeSandbox()
-  const running = await start(sandbox, CURRENT_BUILD)
+  const running = await start(sandbox)
   await using _kv = running.kv
   const redis = new Redis(await running.node.listening('redis'), { retryStrategy: () => null })
   for (const key of KEYS) await redis.set(key, VALUE)
@@ -107,7 +100,7 @@ test('EXISTS and DEL name 450 MB, with history', { timeout: TEST_MS }, async () 
 
 test('FLUSHDB records 450 MB in the history', { timeout: TEST_MS }, async () => {
   await using sandbox = new NodeSandbox()
-  const running = await start(sandbox, CURRENT_BUILD)
+  const running = await start(sandbox)
   await using _kv = running.kv
   const redis = new Redis(await running.node.listening('redis'))
   for (const key of KEYS) await redis.set(key, VALUE)

@@ -144,14 +144,14 @@ test('the previous release is upgraded, node by node', { timeout: TIMEOUT_MS }, 
     cpSync(join(dirname(previous.program), '..', name), join(root, 'old', name), {
       recursive: true
     })
-  // That release had no archive, so it borrows Node.js and the packages of this one.
+  // Its build has no archive, so it borrows Node.js and the packages of this one.
   const installPrevious = `${INSTALL}
     cp -a /opt/keymesh-*/{libexec,node_modules} /old && cp /opt/keymesh-*/bin/keymesh /old/bin
     ln -sf /old/bin/keymesh /usr/local/bin/keymesh\n`
   await using stack = new AsyncDisposableStack()
   const machines = await startCluster(stack, installPrevious)
   const first = machines[0] as Container
-  expect(await first.shell('keymesh --version && rm -r /opt/keymesh-*')).toMatch(/0\.5\.0/)
+  expect(await first.shell('keymesh --version && rm -r /opt/keymesh-*')).toMatch(/0\.6\.0/)
   const update = commandsOf('updating-a-cluster', 'can-stop')
   for (const [i, machine] of machines.entries())
     await machine.shell(AS_ADMIN + update.replace('10.0.0.1', `10.0.0.${i + 1}`))

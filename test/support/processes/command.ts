@@ -6,8 +6,6 @@ import { fileURLToPath } from 'node:url'
 export const BIN = fileURLToPath(new URL('../../../bin/keymesh.js', import.meta.url))
 /** On a busy machine, connecting may take long enough to cause this notice. */
 export const WAITING_NOTICE = /^keymesh: waiting for the cluster .*\n/m
-/** Without this, the releases up to 0.4.0 can abort on Node.js 26 (src/base/platform/crc32.ts). */
-const EARLIER_RELEASE_FLAGS = ['--no-turbo-fast-api-calls']
 
 export interface Run {
   /** The exit code, or the name of the terminating signal. */
@@ -34,8 +32,7 @@ export function spawnCommand(args: readonly string[], options: RunOptions = {}):
   const own = Object.entries(process.env).filter(([name]) => !name.startsWith('KEYMESH_'))
   const { launcher = [], execArguments = [], program: bin = BIN } = options
   const node = process.env.TEST_NODE ?? process.execPath
-  const flags = bin === BIN ? execArguments : [...EARLIER_RELEASE_FLAGS, ...execArguments]
-  const [program = '', ...rest] = [...launcher, node, ...flags, bin, ...args]
+  const [program = '', ...rest] = [...launcher, node, ...execArguments, bin, ...args]
   return spawn(program, rest, {
     env: { ...Object.fromEntries(own), KEYMESH_WARM_UP: 'off', ...options.environment },
     stdio: [typeof options.stdin === 'number' ? options.stdin : 'pipe', 'pipe', 'pipe']
