@@ -16,6 +16,7 @@ import {
 import { redefinedDurations } from './durations.ts'
 import * as imports from './imports.ts'
 import { partitionAccessViolations as access } from './partition-access.ts'
+import { retiredStepViolations as retired } from './retired-steps.ts'
 import { type Source, sourceOf } from './source.ts'
 import { obsoleteGates } from './version-gates.ts'
 
@@ -33,6 +34,7 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ['pause', access, 'src/core/x.ts', '({ expiryPause }) => 1', '({ clockTime }) => 1'],
   ['gate', gates, 'src/core/x.ts', 'let A_SINCE = 2; a < A_SINCE', 'let A_SINCE = 9; a < A_SINCE'],
   ['literal gate', gates, 'src/core/x.ts', 'a?.clusterVersion > 2', 'a.clusterVersion > 9'],
+  ['retired step', retired, 'src/core/x.ts', "a({ type: 'prepare' })", "a.type === 'prepare'"],
   [
     'shared duration',
     (source) =>

@@ -14,6 +14,7 @@ import { redefinedDurations } from './durations.ts'
 import * as imports from './imports.ts'
 import { partitionAccessViolations } from './partition-access.ts'
 import { reasonViolations } from './reasons.ts'
+import { retiredStepViolations } from './retired-steps.ts'
 import { filesUnder, readSources, type Source } from './source.ts'
 import { obsoleteGates } from './version-gates.ts'
 
@@ -85,6 +86,10 @@ test('only a view reads the keys of a partition', () => {
 
 test('no code asks for a cluster version that every served cluster has', () => {
   expect(obsoleteGates(src)).toEqual([])
+})
+
+test('only core/state/retired constructs a retired step', () => {
+  expect(src.flatMap(retiredStepViolations)).toEqual([])
 })
 
 test('the core gives no other meaning to the name of a shared duration', () => {

@@ -6,21 +6,12 @@ import process from 'node:process'
 import { pathToFileURL } from 'node:url'
 import { buildCommit, resolveCommit } from '../../../bench/compare/build.ts'
 
-/** The released commit of each protocol version. */
-const RELEASES = {
-  1: 'e760921',
-  2: 'd96e6599',
-  3: '1991772d',
-  4: 'b8d27e3a',
-  5: '66a8056e',
-  6: '4715f610',
-  7: 'd55b8d371'
-} as const
+/** The commit of the previous release, by its protocol version. Earlier ones are fixtures. */
+const RELEASES = { 7: 'd55b8d371' } as const
 const ROOT = join(import.meta.dirname, '..', '..', '..')
 
 export type Release = keyof typeof RELEASES
 
-export const ALL_RELEASES = Object.keys(RELEASES).map(Number) as readonly Release[]
 export const LATEST_RELEASE: Release = 7
 
 export interface Build {
@@ -39,10 +30,7 @@ export function releasedBuild(version: Release): Build | undefined {
   return hash === undefined ? undefined : buildIn(buildCommit(hash))
 }
 
-/**
- * Lets `load` import files from the `src` of a release. From version 3 on, a build is bundled and
- * hides its internal classes.
- */
+/** Lets `load` import files from the `src` of a release, whose build hides its classes. */
 export async function withReleasedSource<T>(
   version: Release,
   load: (module: Build['module']) => Promise<T>
