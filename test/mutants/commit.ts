@@ -20,9 +20,9 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/unit/core/state/retired/commit-steps.test.ts',
     edits: [
       {
-        file: 'src/core/state/two-phase-commit/transactions.ts',
-        from: '    this.#sessions.storeDecision(id, result, context)\n    return result\n',
-        to: '    return result\n'
+        file: 'src/core/state/retired/commit-steps.ts',
+        from: '  sessions.storeDecision(ref, result, context)\n  return result\n',
+        to: '  return result\n'
       }
     ]
   },
@@ -582,7 +582,7 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/two-phase-commit/transactions.ts',
-        from: "if (this.#decision(roundOf(id)).type === 'voted') return true",
+        from: "if (this.decision(roundOf(id)).type === 'voted') return true",
         to: ''
       }
     ]
