@@ -14,8 +14,9 @@ const FORMAT = 1
 export const RECOVERED_DIRECTORY = 'recovered'
 
 /** The names that a node, `keymesh recover` and `keymesh dev` create in a data directory. */
-export const OWN_FILES: RegExp =
-  /^(\.gitignore|format|node\.key~?|log|state|recovered|(before-)?recovery-.+|process-\d+|node-\d+(\.log)?)$/
+export const isOwnFile = (name: string): boolean =>
+  /^(\.gitignore|format|node\.key~?|log|state|recovered)$/.test(name) ||
+  /^((before-)?recovery-.+|process-\d+|node-\d+(\.log)?)$/.test(name)
 
 export function cleanDataPath(data: string, logger: Logger): string {
   return cleanPath('data', data, fs.existsSync, (reason) => {
@@ -80,7 +81,7 @@ export function protectDataDirectory(directory: string, logger: Logger): void {
   if (process.platform === 'win32') return
   attempt(`protect ${directory}`, () => {
     const names = fs.readdirSync(directory).filter((name) => name !== 'lost+found')
-    const own = names.filter((name) => OWN_FILES.test(name))
+    const own = names.filter(isOwnFile)
     const open = own.filter((name) => !makeTreePrivate(path.join(directory, name)))
     if ((own.length === names.length && makePrivate(directory)) || open.length === 0) return
     const advice = "make the node's user their owner, on a file system that has modes"

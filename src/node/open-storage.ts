@@ -5,6 +5,7 @@ import {
   DiskFault,
   isOutOfSpace,
   mayPass,
+  type Origin,
   type RestorableFile
 } from '../base/platform/disk.ts'
 import { errorMessage } from '../base/platform/errors.ts'
@@ -18,6 +19,7 @@ import { makeDirectory } from '../core/storage/disk/directory-sync.ts'
 import { releaseToStart } from '../core/storage/disk/disk-reserve.ts'
 import { attempt } from '../core/storage/disk/file-errors.ts'
 import { openFiles, replaceFile } from '../core/storage/disk/files.ts'
+import { OriginFile } from '../core/storage/disk/origin-file.ts'
 import { EntriesDamaged, StoreDamaged, StoreNeedsRestart } from '../core/storage/errors.ts'
 import { MAPPED_TABLES } from '../core/storage/leveldb/database/table-options.ts'
 import { openWithinIndexMemory } from '../core/storage/leveldb/repair/index-memory.ts'
@@ -49,7 +51,11 @@ export function createDataDirectory(directory: string): void {
   }
 }
 
-export type OpenedStore = StateStore & { readonly logDisk: Disk; readonly valueDisk: Disk }
+export interface OpenedStore extends StateStore {
+  readonly logDisk: Disk
+  readonly valueDisk: Disk
+  readonly origin: Origin
+}
 
 export async function openStore(data: string, limits: StoreOptions): Promise<OpenedStore> {
   const release = claimDataDirectory(data)
@@ -59,15 +65,16 @@ export async function openStore(data: string, limits: StoreOptions): Promise<Ope
     const logDisk = openFiles(logDirectory(data))
     const valueDisk = openFiles(stateDirectory(data), openValueFilesMax())
     protectDataDirectory(data, limits.logger)
+    const origin = new OriginFile(logDirectory(data))
     const store = await openWithReserve(data, logDisk, { ...limits, openTablesMax })
     const close = (done: () => void): void => {
+      const renewed = origin.close()
       store.close(() => {
         for (const disk of [logDisk, valueDisk]) disk.close()
-        release()
-        done()
+        void renewed.then(release).then(done)
       })
     }
-    return { ...store, logDisk, valueDisk, close }
+    return { ...store, logDisk, valueDisk, origin, close }
   } catch (error) {
     release()
     throw error

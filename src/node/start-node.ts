@@ -119,7 +119,6 @@ export async function startNode(
 }
 
 async function openNode(options: NodeOptions, checked: CheckedOptions, internal: InternalOptions) {
-  const { formation, machine, machineMetrics } = internal
   const { logger = silentLogger, onFatal = () => {} } = options
   const limits = limitsOf(checked, logger)
   const platform = { clock: realClock, timers: realTimers, logger, limits }
@@ -135,16 +134,17 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
       transport,
       store,
       valueDisk: store.valueDisk,
+      origin: store.origin,
       disk: meteredDisk(store.logDisk, realClock, disk),
       keyFile: nodeKeyFile(checked.data, resources.privateKey),
       boot: machineBoot(),
       busyMs: eventLoopBusyMs,
       random: systemRandom(),
       seeds: checked.seeds,
-      formation: { ...checked.formation, ...formation },
+      formation: { ...checked.formation, ...internal.formation },
       http: announcedUrl(listeners.get('http')?.url, transport.addresses()),
       zone: checked.zone,
-      machine,
+      machine: internal.machine,
       slowMs: checked.slowMs,
       access: await openAccess(checked, resources),
       deleteUnusedKeys: unusedKeyDeletion(() => createBackend(server), logger, lifecycle.stopping),
@@ -162,8 +162,8 @@ async function openNode(options: NodeOptions, checked: CheckedOptions, internal:
   lifecycle.attach(server)
   logOpened(server, options, logger)
   const metrics = (): string => renderMetrics({ server, features, disk, logger }, resources)
-  const inspection = features.inspection.deps
-  const backend = { ...createBackend(server), inspection, metrics, machineMetrics }
+  const own = { inspection: features.inspection.deps, machineMetrics: internal.machineMetrics }
+  const backend = { ...createBackend(server), ...own, metrics }
   for (const listener of listeners.values()) listener.serve(backend, features)
   lifecycle.stopping.addEventListener('abort', scheduleFileCollection(backend, logger))
   return handleOf(server, backend, resources, lifecycle)

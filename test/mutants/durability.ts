@@ -605,6 +605,30 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M8712',
+    description: 'a node on copied files votes before all members have accepted it',
+    detectedBy: 'test/simulation/storage/old-copy.slow.test.ts',
+    edits: [
+      {
+        file: 'src/core/server/peers/messages.ts',
+        from: 'if (copyCheck.isPending && QUORUM_FRAMES.has(frame.kind)) return',
+        to: 'void copyCheck'
+      }
+    ]
+  },
+  {
+    id: 'M8713',
+    description: 'an only replica on copied files leads before all members have accepted it',
+    detectedBy: 'test/simulation/storage/old-copy.slow.test.ts',
+    edits: [
+      {
+        file: 'src/core/raft/core.ts',
+        from: ' || core.options.mayBeOutdated?.()',
+        to: ''
+      }
+    ]
+  },
+  {
     id: 'M8703',
     description: 'a value file is deleted although a rollback of the store can need it',
     detectedBy: 'test/unit/core/storage/values/rollback.test.ts',

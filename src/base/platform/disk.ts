@@ -160,6 +160,17 @@ export interface RestorableFile {
   restore(): void
 }
 
+/** Tells a directory from a copy of its files. A copy of the whole device looks the same. */
+export interface Origin {
+  /** As it was when the directory was opened. */
+  readonly isCopy: boolean
+  /** Makes the directory the original, and all its earlier states copies. Must not overlap. */
+  renew(done: Done): void
+}
+
+/** Where a real Origin is stored. Without that file, a directory counts as the original. */
+export const ORIGIN_FILE = 'origin'
+
 /** Not 0 or 0xff, so that padding differs from the sectors that a disk has erased. */
 export const PADDING_BYTE = 0xa5
 

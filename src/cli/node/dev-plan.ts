@@ -2,7 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
-import { OWN_FILES } from '../../node/data-directory.ts'
+import { isOwnFile } from '../../node/data-directory.ts'
 import { checkOptions, type HttpAddress, InvalidOptions, isLoopback } from '../../node/options.ts'
 import type { DevNode } from './dev-process.ts'
 
@@ -81,7 +81,7 @@ function checkDirectory(data: string): void {
   if (!existsSync(data) || existsSync(join(data, 'format'))) return
   let other: string | undefined
   try {
-    other = readdirSync(data).find((name) => !OWN_FILES.test(name))
+    other = readdirSync(data).find((name) => !isOwnFile(name))
   } catch (cause) {
     throw new InvalidOptions(`data: cannot read ${data}: ${(cause as Error).message}`, { cause })
   }

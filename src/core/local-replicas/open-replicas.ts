@@ -66,11 +66,19 @@ export interface OpenDeps extends ReplicaStorage, Pick<NodeDeps, 'random' | 'lim
   readonly bootstrapMap: () => ClusterMap
   readonly isOnlyNode: boolean
   readonly needsAllVotes: () => boolean
+  readonly mayBeOutdated: () => boolean
 }
 
 export type ReplicaFactoryDeps = Pick<
   OpenDeps,
-  'nodeReplicas' | 'log' | 'losses' | 'random' | 'limits' | 'isOnlyNode' | 'needsAllVotes'
+  | 'nodeReplicas'
+  | 'log'
+  | 'losses'
+  | 'random'
+  | 'limits'
+  | 'isOnlyNode'
+  | 'needsAllVotes'
+  | 'mayBeOutdated'
 >
 
 interface ReplicaParts {
@@ -351,7 +359,8 @@ function createReplica(deps: ReplicaFactoryDeps, { start, ...parts }: ReplicaPar
     tailBytesMax: limits.tailBytesMax,
     preferred: isPreferred(placement, id),
     isOnlyNode: deps.isOnlyNode,
-    needsAllVotes: deps.needsAllVotes
+    needsAllVotes: deps.needsAllVotes,
+    mayBeOutdated: deps.mayBeOutdated
   }
   const loss = parts.parent === undefined ? deps.losses.of(placement.group, start) : undefined
   return new LogReplica({ ...parts, raft: new Raft(options, { ...start, loss }) }, nodeReplicas)

@@ -225,7 +225,7 @@ export function hasActiveLeader(core: Core): boolean {
 }
 
 export function mayCampaign(core: Core): boolean {
-  if (core.loss?.isTermLost) return false
+  if (core.loss?.isTermLost || core.options.mayBeOutdated?.()) return false
   return core.log.configurations.isVoter(core.self) && core.term < LOG_NUMBER_MAX
 }
 

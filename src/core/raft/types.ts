@@ -95,6 +95,8 @@ export interface RaftOptions {
   readonly isOnlyNode?: boolean
   /** While this holds, a candidate wins only with the votes of all voters. */
   readonly needsAllVotes?: () => boolean
+  /** While this holds, the replica starts no election, even if it is the only voter. */
+  readonly mayBeOutdated?: () => boolean
 }
 
 interface Envelope {

@@ -39,7 +39,7 @@ export class FaultGuard {
 
   /** Wraps timers, disk, store and `fatal`. Transport handlers are wrapped by `handlers`. */
   wrapDeps(deps: NodeDeps): NodeDeps {
-    const { timers, disk, store, valueDisk } = deps
+    const { timers, disk, store, valueDisk, origin } = deps
     return {
       ...deps,
       fatal: (fault, exitCode) => {
@@ -50,7 +50,11 @@ export class FaultGuard {
       timers: this.timers(timers),
       disk: this.disk(disk),
       store: this.store(store),
-      valueDisk: this.disk(valueDisk)
+      valueDisk: this.disk(valueDisk),
+      origin: origin && {
+        isCopy: origin.isCopy,
+        renew: (done) => origin.renew((fault) => this.run(() => done(fault)))
+      }
     }
   }
 

@@ -1,5 +1,5 @@
 import type { MachineBoot, TimeDeps } from '../../base/platform/clock.ts'
-import type { Disk, RestorableFile } from '../../base/platform/disk.ts'
+import type { Disk, Origin, RestorableFile } from '../../base/platform/disk.ts'
 import type { Logger } from '../../base/platform/logger.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { StateStore } from '../../base/platform/state-store.ts'
@@ -26,6 +26,8 @@ export interface NodeDeps extends TimeDeps {
   readonly valueDisk: Disk
   /** The file of the private key, which is on neither disk. */
   readonly keyFile?: RestorableFile
+  /** Absent if the disk cannot be copied. */
+  readonly origin?: Origin | undefined
   readonly logger: Logger
   readonly limits: NodeLimits
   /** For tests only. The limits must be equal on all nodes and must never change. */

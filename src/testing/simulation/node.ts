@@ -1,4 +1,4 @@
-import { DiskFault } from '../../base/platform/disk.ts'
+import { DiskFault, type Origin } from '../../base/platform/disk.ts'
 import { isError } from '../../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../../base/platform/logger.ts'
 import { measureNothing } from '../../base/platform/resource-usage.ts'
@@ -88,6 +88,8 @@ export class SimulatedNode {
   access: ((process: Process) => AccessDeps) | undefined
   /** Whether a power cut changes the boot id, so that the node has to learn the time again. */
   rebootsAfterPowerLoss = false
+  /** Whether the files on the disk are copies, rather than the originals or a disk image. */
+  hasCopiedFiles = false
   readonly clockObserver: ClockObserver
   readonly #sim: Simulator
   readonly #network: SimulatedNetwork
@@ -157,6 +159,7 @@ export class SimulatedNode {
    */
   wipe(): void {
     this.#hasOriginalDisk = false
+    this.hasCopiedFiles = false
     this.disk.restore(new Map())
     this.store.restore(new Map())
   }
@@ -255,6 +258,16 @@ export class SimulatedNode {
     }
   }
 
+  #origin(): Origin {
+    return {
+      isCopy: this.hasCopiedFiles,
+      renew: (done) => {
+        this.hasCopiedFiles = false
+        done(undefined)
+      }
+    }
+  }
+
   #start(process: Process, fatal: (fault: Error) => void): void {
     this.disk.attach(process)
     this.store.attach(process)
@@ -277,6 +290,7 @@ export class SimulatedNode {
       disk: this.disk,
       store: this.store,
       valueDisk: this.disk,
+      origin: this.#origin(),
       logger,
       limits: { ...NODE_LIMITS, ...UNLIMITED_DISK, ...limits },
       stateLimits,

@@ -1,7 +1,8 @@
+import { execFileSync } from 'node:child_process'
 import fs from 'node:fs'
 import { join } from 'node:path'
 import process from 'node:process'
-import { afterAll, afterEach, expect, test, vi } from 'vitest'
+import { afterAll, expect, type TestContext, test } from 'vitest'
 import { stageRecovery } from '../../../src/cli/node/recovery-files.ts'
 import { createNode } from '../../../src/node/index.ts'
 import { NodeSandbox } from '../../support/processes/harness.ts'
@@ -10,7 +11,6 @@ import { NodeSandbox } from '../../support/processes/harness.ts'
 
 const sandbox = new NodeSandbox()
 const umask = process.umask(0o022)
-afterEach(() => void vi.restoreAllMocks())
 afterAll(async () => {
   process.umask(umask)
   await sandbox[Symbol.asyncDispose]()
@@ -50,13 +50,16 @@ async function openDirectory(name: string): Promise<string> {
   return data
 }
 
-/** Tests may run as root, who can change every mode. */
-function giveToAnotherUser(directory: string): void {
-  const { chmodSync } = fs
-  vi.spyOn(fs, 'chmodSync').mockImplementation((location, mode) => {
-    if (location === directory) throw Object.assign(new Error('not permitted'), { code: 'EPERM' })
-    chmodSync(location, mode)
-  })
+const NOBODY = 65_534
+
+/** Runs the node as a user who owns all but the directory `volume`, in which anyone may write. */
+async function runOnVolume(data: string, volume: string, { skip }: TestContext) {
+  if (process.geteuid?.() !== 0) skip('only root can act as another user')
+  execFileSync('chown', ['-R', `${NOBODY}`, sandbox.directory])
+  fs.chownSync(volume, 0, 0)
+  fs.chmodSync(volume, 0o777)
+  process.seteuid?.(NOBODY)
+  return await runNode(data).finally(() => process.seteuid?.(0))
 }
 
 test('a new directory is private, and so is what a recovery writes into an open one', async () => {
@@ -81,19 +84,17 @@ test("a directory with other programs' files keeps its mode, and exposes only th
   expect(exposed(data)).toEqual([join(data, 'notes.txt')])
 })
 
-test('a volume of another user exposes nothing', async () => {
+test('a volume of another user exposes nothing', async (context) => {
   const data = await openDirectory('volume')
-  giveToAnotherUser(data)
-  expect(await runNode(data)).toEqual([])
-  expect([modeOf(data), exposed(data)]).toEqual([0o755, []])
+  expect(await runOnVolume(data, data, context)).toEqual([])
+  expect([modeOf(data), exposed(data)]).toEqual([0o777, []])
 })
 
-test('a log on a separate volume of another user has only private files', async () => {
+test('a log on a separate volume of another user has only private files', async (context) => {
   const data = await openDirectory('separate')
   const volume = join(sandbox.directory, 'log-volume')
   fs.renameSync(join(data, 'log'), volume)
   fs.symlinkSync(volume, join(data, 'log'))
-  giveToAnotherUser(join(data, 'log'))
-  await runNode(data)
-  expect([modeOf(volume), exposed(volume)]).toEqual([0o755, []])
+  await runOnVolume(data, volume, context)
+  expect([modeOf(volume), exposed(volume)]).toEqual([0o777, []])
 })

@@ -19,7 +19,8 @@ const SYNCED_MS = 700
  * A copy of a node's data directory. A member that has seen the node since the copy was made is a
  * witness, whatever it has stored, and must never accept the node on that copy. Nor may
  * another member count it towards a majority while it can ask a witness. Once it cannot, the node
- * is stopped for good.
+ * is stopped for good. That is needed only for a disk image: a node on copied files must itself
+ * wait for the witness, whatever the others can reach.
  */
 export class OldImage {
   readonly #cluster: SimulatedCluster
@@ -38,6 +39,8 @@ export class OldImage {
   readonly #nonces = new Set<number>()
   /** Since when each process of another member has been unable to ask a witness. */
   readonly #unprotectedAt = new Map<Process, number>()
+  /** For a copy of the files, the members that it knows. Empty for a disk image. */
+  readonly #knownMembers: readonly string[]
   #isRestored = false
   #isDiscarded = false
 
@@ -52,6 +55,7 @@ export class OldImage {
     this.#name = node.name
     this.#random = random
     this.#process = process
+    this.#knownMembers = (random.below(2) === 0 && node.server?.membership.others) || []
     const isStopped = random.below(2) === 0
     if (isStopped) node.kill(false)
     this.#disk = node.disk.image()
@@ -65,14 +69,22 @@ export class OldImage {
     })
   }
 
-  /** Whether every member is a witness, or can ask one. */
+  /** Whether the copy waits for a witness, or every member is one or can ask one. */
   get isDetectable(): boolean {
+    if (this.#node.name !== this.#name) return false
+    if (this.#knownMembers.length > 0) return this.#awaitsWitness
     const others = this.#cluster.intactNodes.filter((node) => node !== this.#node)
     return (
-      this.#node.name === this.#name &&
       others.some(({ name }) => this.#witnesses.has(name)) &&
       others.every((member) => member.server === undefined || this.#isProtected(member))
     )
+  }
+
+  get #awaitsWitness(): boolean {
+    const isWitness = ({ name, removalRequests }: SimulatedNode): boolean =>
+      this.#witnesses.has(name) && this.#knownMembers.includes(name) && removalRequests === 0
+    // Earlier releases do not notice copied files.
+    return this.#node.program === undefined && this.#cluster.intactNodes.some(isWitness)
   }
 
   discard(): void {
@@ -88,6 +100,7 @@ export class OldImage {
     node.disk.restore(this.#disk)
     node.store.restore(this.#store)
     node.markDiskLost('old-image')
+    node.hasCopiedFiles = this.#knownMembers.length > 0
     this.#isRestored = true
     for (let boots = this.#random.below(4); boots > 0; boots--) {
       node.boot()
@@ -114,10 +127,11 @@ export class OldImage {
     if (this.#isDiscarded || name !== this.#name || absence !== undefined || isRefused) return
     const own = this.#node.server?.membership.rollbackDetector.boots.at(-1)
     if (this.#isRestored && own !== undefined) this.#nonces.add(own.bootNonce)
-    for (const member of intactNodes) {
-      if (this.#isRestored) this.#check(member)
-      else if (member !== this.#node && this.#hasSeenNode(member)) this.#witnesses.add(member.name)
-    }
+    if (!this.#isRestored) {
+      for (const member of intactNodes)
+        if (member !== this.#node && this.#hasSeenNode(member)) this.#witnesses.add(member.name)
+    } else if (this.#knownMembers.length > 0) this.#checkCopiedFiles()
+    else for (const member of intactNodes) this.#check(member)
     sim.schedule(this.#process, POLL_MS, 'look for witnesses of an image', () => this.#poll())
   }
 
@@ -146,6 +160,17 @@ export class OldImage {
     )
   }
 
+  #checkCopiedFiles(): void {
+    if (!this.#awaitsWitness) this.#stopForGood()
+    else if (this.#node.server?.copyCheck.isPending === false)
+      throw new Violation(`${this.#name} takes part in Raft on an old copy of its files`)
+  }
+
+  #stopForGood(): void {
+    this.#node.markAbsent('dead')
+    this.#node.kill()
+  }
+
   #check(member: SimulatedNode): void {
     const { name, server, process } = member
     if (server === undefined || process === undefined || this.#node.absence !== undefined) return
@@ -153,11 +178,7 @@ export class OldImage {
     if (this.#isProtected(member)) this.#unprotectedAt.delete(process)
     else if (!this.#unprotectedAt.has(process)) this.#unprotectedAt.set(process, now)
     const unprotectedMs = now - (this.#unprotectedAt.get(process) ?? now)
-    if (unprotectedMs >= UNPROTECTED_MS) {
-      this.#node.markAbsent('dead')
-      this.#node.kill()
-      return
-    }
+    if (unprotectedMs >= UNPROTECTED_MS) return this.#stopForGood()
     const accepted = this.#witnesses.has(name)
       ? server.membership.rollbackDetector.lastSeen(this.#position.storeId)
       : !server.bootChecks.isPending(this.#name) && server.bootChecks.hello(this.#name)

@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import process from 'node:process'
-import { expect, onTestFinished, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 
 const MODULE = new URL('../../../src/cli/heap.ts', import.meta.url).href
 const GIB = 1024 ** 3
@@ -37,9 +37,8 @@ test('a size of the young generation in NODE_OPTIONS is kept', () => {
     }`
   const flags = ['--no-allocation-site-pretenuring']
   expect(changesFlags(call, flags)).toBe(true)
-  vi.stubEnv('NODE_OPTIONS', '--max-semi-space-size=64')
-  onTestFinished(() => void vi.unstubAllEnvs())
-  expect(changesFlags(call, flags)).toBe(false)
+  const setOption = `process.env.NODE_OPTIONS = '--max-semi-space-size=64'`
+  expect(changesFlags(`${setOption}\n${call}`, flags)).toBe(false)
 })
 
 test('a command limits the growth, unless the user has chosen it', () => {

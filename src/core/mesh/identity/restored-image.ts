@@ -1,4 +1,4 @@
-import type { Disk } from '../../../base/platform/disk.ts'
+import { type Disk, ORIGIN_FILE } from '../../../base/platform/disk.ts'
 import type { ClusterId } from '../../../base/protocol/ids.ts'
 import { ABSENT_MS, RECENT_MS } from '../../../base/protocol/timing.ts'
 import type { Part } from '../../runtime/part.ts'
@@ -19,7 +19,8 @@ const WAIT_MS_MAX = 10 * 60_000
  */
 export function acceptRestoredImage(disk: Disk, identity: Identity, clusterId: ClusterId): boolean {
   if (identity.clusterId === clusterId) return disk.size(BOOTS_FILE) < 0
-  for (const name of [BOOTS_FILE, REFUSED_FILE]) if (disk.size(name) >= 0) disk.remove(name)
+  for (const name of [BOOTS_FILE, REFUSED_FILE, ORIGIN_FILE])
+    if (disk.size(name) >= 0) disk.remove(name)
   disk.replace(RESTORED_FILE, new Uint8Array(0))
   changeClusterId(disk, identity, clusterId)
   return true

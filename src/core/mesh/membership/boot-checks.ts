@@ -12,6 +12,7 @@ import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { LinkTimes } from '../../replication/time/link-times.ts'
 import type { FrameHandlers, Part } from '../../runtime/part.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
+import type { CopyCheck } from '../identity/copy-check.ts'
 import type { FailureDetector } from '../links/failure-detector.ts'
 import type { Relays } from '../links/relays.ts'
 import { bootFilterFor, recordsFor } from './boot-filters.ts'
@@ -26,6 +27,7 @@ const HELD_FRAMES_MAX = 32
 const HELD_FRAME_BYTES_MAX = 64 * 1024
 
 interface Node {
+  readonly copyCheck: CopyCheck
   readonly deps: Pick<NodeDeps, 'clock' | 'transport'>
   readonly detector: FailureDetector
   readonly health: { readonly initialLinks: InitialLinks }
@@ -55,6 +57,9 @@ interface Check {
  *
  * When all nodes restart, they first link with each other. They have then seen the same boots,
  * which a digest in the query confirms.
+ *
+ * A member that stays silent is not awaited, so a node that knows that it runs on a copy also sends
+ * queries for itself; see CopyCheck.
  */
 export class BootChecks implements Part {
   readonly frames: FrameHandlers = {
@@ -123,12 +128,15 @@ export class BootChecks implements Part {
   }
 
   #onReply(peer: NodeId, head: Frame['head']): void {
-    const { rollbackDetector } = this.#node.membership
+    const { copyCheck, membership } = this.#node
+    const { rollbackDetector, map } = membership
     const { nonce, round, seen } = decodeBootReply(head)
     const member = this.#members.get(peer)
     if (nonce !== this.#nonce || member === undefined) return
     member.round = Math.max(member.round, round)
-    member.askedAt = Number.NEGATIVE_INFINITY
+    // A newer map may have further members that have seen the original of this node.
+    if ((this.#hellos.get(peer)?.epoch ?? 0) <= (map?.epoch ?? 0)) copyCheck.onAnswer(peer)
+    if (!copyCheck.awaits(peer)) member.askedAt = Number.NEGATIVE_INFINITY
     for (const [node, { hello }] of this.#pending) {
       if (!rollbackDetector.adoptIfContradicted(hello, seen)) continue
       probe('mesh: learns from another member that a disk was rolled back')
@@ -173,7 +181,7 @@ export class BootChecks implements Part {
 
   /** Queries the members that owe a reply. Returns those that are or were recently reachable. */
   #ask(others: readonly NodeId[], now: number): readonly NodeId[] {
-    const { detector, links, relays } = this.#node
+    const { copyCheck, detector, links, relays } = this.#node
     const { initialLinks } = this.#node.health
     const due = [...this.#pending.values()].filter(
       ({ hello, isInitial }) =>
@@ -185,7 +193,7 @@ export class BootChecks implements Part {
       this.#members.set(id, member)
       const isExpected = isLinking || initialLinks.isSettling(id) || detector.awaitsReportOf(id)
       if (isExpected || detector.isReachable(id)) member.reachableAt = now
-      const isOwed = due.some((check) => this.#owesReply(id, check))
+      const isOwed = copyCheck.awaits(id) || due.some((check) => this.#owesReply(id, check))
       if (isOwed && now >= member.askedAt + RESEND_MS) {
         if (relays.send(id, this.#queryFor(member.round))) member.askedAt = now
       }

@@ -1,4 +1,5 @@
 import type { AccessControl } from '../../auth/access-control.ts'
+import type { CopyCheck } from '../../mesh/identity/copy-check.ts'
 import type { RestoreWait } from '../../mesh/identity/restored-image.ts'
 import { locationOf } from '../../mesh/membership/membership.ts'
 import type { Mesh } from '../../mesh/mesh.ts'
@@ -12,6 +13,7 @@ interface ReadinessDeps extends Mesh {
   readonly access: AccessControl
   readonly deps: NodeDeps
   readonly nodeReplicas: NodeReplicas
+  readonly copyCheck: CopyCheck
   readonly restoreWait: RestoreWait
   readonly stopping: boolean
   readonly versionRaiser: Pick<VersionRaiser, 'reason'>
@@ -52,7 +54,8 @@ export class Readiness implements Part {
     if (this.#isRefused) reasons.push(...linkLog.reasons)
     else if (time.isWaiting) reasons.push('this node waits for the cluster time')
     const openMs = deps.clock.monotonic() - this.#openAt
-    let reason = this.#node.versionRaiser.reason ?? leaderlessReason(nodeReplicas.logs(), openMs)
+    let reason = this.#node.copyCheck.reason ?? this.#node.versionRaiser.reason
+    reason ??= leaderlessReason(nodeReplicas.logs(), openMs)
     if (reason !== undefined && this.#node.restoreWait.needsAllVotes)
       reason += '; after a restore of disk images, elections wait up to ten minutes for all nodes'
     if (!this.wasReady) reason ??= addressReason(membership.record, locationOf(deps), openMs)

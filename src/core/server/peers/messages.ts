@@ -6,6 +6,7 @@ import { decodeHello } from '../../../base/protocol/handshake.ts'
 import { decodeHealth, type Route } from '../../../base/protocol/health/frames.ts'
 import { decodeStatus } from '../../../base/protocol/node-messages.ts'
 import type { Channel, PeerId, Transport } from '../../../base/transport/transport.ts'
+import type { CopyCheck } from '../../mesh/identity/copy-check.ts'
 import type { BootChecks } from '../../mesh/membership/boot-checks.ts'
 import type { Mesh } from '../../mesh/mesh.ts'
 import type { LocalTransport } from '../../runtime/local-client.ts'
@@ -30,6 +31,7 @@ const LINK_FRAMES: ReadonlySet<number> = new Set([FRAME.reply, FRAME.map])
 interface MessageHandlerDeps extends Mesh {
   readonly bootChecks: BootChecks
   readonly clientLinks: Pick<Transport, 'close'>
+  readonly copyCheck: CopyCheck
   readonly forwarder: Forwarder
   readonly handshakes: Handshakes
   readonly localTransport: LocalTransport
@@ -115,9 +117,10 @@ export class MessageHandler {
   }
 
   #onNodeFrame(peer: PeerId, frame: Frame, bytes: Uint8Array, channel: Channel): void {
-    const { bootChecks, parts } = this.#node
+    const { bootChecks, copyCheck, parts } = this.#node
     const handle = parts.handlerOf(frame.kind)
     if (handle === undefined) throw new Malformed(`unknown frame kind ${frame.kind} on ${channel}`)
+    if (copyCheck.isPending && QUORUM_FRAMES.has(frame.kind)) return
     const mustWait = bootChecks.isPending(peer) && QUORUM_FRAMES.has(frame.kind)
     if (!mustWait) return handle(peer, frame)
     bootChecks.hold(peer, bytes.length, () => {

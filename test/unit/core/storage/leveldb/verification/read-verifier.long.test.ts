@@ -180,11 +180,12 @@ const FILLER = 'a'.repeat(5_000)
 
 // A key of 5,000 bytes ends its block. The range of the page has "mm", which is in no table.
 test.each([
-  ['block', 'after', [`mm${FILLER}`, 'zebra'], 'zeb', ':'],
-  ['table', 'after', ['zebra'], 'zeb', ':'],
-  ['block', 'before', [`bcd${FILLER}`, 'zebra'], 'bcd', 'r'],
-  ['table', 'before', ['bcd'], 'bcd', 'r']
-])('a page notices a moved key in the %s %s its range', async (_, side, keys, text, damage) => {
+  ['block', 'after', [`mm${FILLER}`, 'zebra']],
+  ['table', 'after', ['zebra']],
+  ['block', 'before', [`bcd${FILLER}`, 'zebra']],
+  ['table', 'before', ['bcd']]
+])('a page notices a moved key in the %s %s its range', async (_, side, keys) => {
+  const [text, damage] = side === 'after' ? ['zeb', ':'] : ['bcd', 'r']
   const directory = fs.mkdtempSync(path.join(root, 'moved-'))
   const keyOf = (name: string): Uint8Array => concatBytes([statePrefix(1, 0), utf8(name)])
   const write = (store: StateStore, names: readonly string[]) =>
