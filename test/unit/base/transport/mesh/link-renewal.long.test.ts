@@ -1,8 +1,8 @@
 import { createHook } from 'node:async_hooks'
-import { afterEach, beforeEach, expect, onTestFinished, test, vi } from 'vitest'
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
+import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { PeerConnection } from '../../../../../src/base/transport/mesh/link-handshake.ts'
 import type { LinkBounds } from '../../../../../src/base/transport/mesh/links.ts'
 import type { Channel } from '../../../../../src/base/transport/transport.ts'
 import {
@@ -15,10 +15,15 @@ import { Recorder } from '../../../../support/transport/transport-harness.ts'
 
 let stage: Libp2pFixture
 const bounds = { renewAfterRecords: 150, closeTimeoutMs: 50 }
-const attach = vi.spyOn(PeerConnection.prototype, 'attach')
-/** Both count each end of a connection, because both ends are in this process. */
-const streamCount = (): number => attach.mock.calls.length
-const socketCount = (): number => new Set(attach.mock.contexts).size
+
+/** Counts the connections that this process opens from now until the test ends. */
+function countDials(): () => number {
+  let dials = 0
+  const onSocket = (): void => void dials++
+  subscribe('net.client.socket', onSocket)
+  onTestFinished(() => void unsubscribe('net.client.socket', onSocket))
+  return () => dials
+}
 
 beforeEach(async () => {
   stage = await libp2pFixture()
@@ -51,10 +56,10 @@ test.each(['node', 'client'] as const)(
   async (role) => {
     const [a, b] = await pair(role)
     const channels: Channel[] = role === 'node' ? ['main', 'bulk'] : ['main']
-    const sockets = socketCount()
+    const dials = countDials()
     const all: number[] = []
-    // Until two renewals have been made.
-    for (let round = 0; round < 300 || socketCount() < sockets + 4; round++) {
+    // Until two renewals have begun.
+    for (let round = 0; round < 300 || dials() < 2; round++) {
       const numbers = Array.from({ length: 5 }, (_, i) => round * 5 + i)
       all.push(...numbers)
       for (const channel of channels) {
@@ -77,7 +82,7 @@ test.each(['node', 'client'] as const)(
 test('large frames in flight arrive complete and in order', async () => {
   const [a, b] = await pair('node')
   const big = new Uint8Array(3 * 1024 * 1024)
-  const sockets = socketCount()
+  const dials = countDials()
   let sent = 0
   for (let round = 0; round < 12; round++) {
     for (const channel of ['main', 'bulk'] as const) {
@@ -97,7 +102,7 @@ test('large frames in flight arrive complete and in order', async () => {
     )
   }
   expect([a.downs, b.downs]).toEqual([[], []])
-  expect(socketCount() - sockets).toBeGreaterThanOrEqual(2)
+  expect(dials()).toBeGreaterThan(0)
 })
 
 /** Links two nodes through a proxy. `renew` sends the numbers that cause one renewal. */
@@ -105,19 +110,27 @@ async function proxiedPair(ownBounds: Partial<LinkBounds>) {
   const patient = { ...ownBounds, renewAfterRecords: Number.POSITIVE_INFINITY }
   const listener = new Recorder(await stage.openWith({ bounds: patient }), 'listener')
   const dialler = new Recorder(await stage.openWith({ bounds: ownBounds }), 'dialler')
-  const proxy = await tcpProxy(listener.address())
+  let connections = 0
+  let hasRetired = false
+  const proxy = await tcpProxy(listener.address(), () => {
+    const number = ++connections
+    // The listener sends nothing on an old connection until it ends the streams there.
+    const fromListener = (bytes: Buffer): Buffer => {
+      hasRetired ||= number < connections
+      return bytes
+    }
+    return [(bytes) => bytes, fromListener]
+  })
   onTestFinished(() => proxy.close())
   dialler.transport.dial(proxy.address)
   await until(() => dialler.links.size === 1 && listener.links.size === 1, 'the link')
   const renew = async (): Promise<number[]> => {
     const numbers = Array.from({ length: bounds.renewAfterRecords }, (_, i) => i)
-    // Each end of the new connection has two streams.
-    const streams = streamCount() + 4
     for (const number of numbers) {
       sendNumbers(dialler, listener, 'main', [number])
       await new Promise((resolve) => setImmediate(resolve))
     }
-    await until(() => streamCount() >= streams, 'the new connection')
+    await until(() => hasRetired, 'the renewal')
     return numbers
   }
   return { dialler, listener, proxy, renew }
