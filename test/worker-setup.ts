@@ -7,6 +7,9 @@ import { loadHash } from '../src/base/protocol/partitioning.ts'
 // Tests use the modules that `connect` and `createNode` prepare.
 await loadHash()
 
+// No test, and no program that a test starts, may ask for the role of a cloud machine.
+process.env.AWS_EC2_METADATA_DISABLED = 'true'
+
 // Chai's proxies take a third of the time of an `expect`. They only report misspelled matchers,
 // which the type check does too.
 chai.config.useProxy = false

@@ -1,5 +1,5 @@
 import { test } from 'vitest'
-import { installNode, OLDEST_NODE } from '../../../scripts/download.ts'
+import { installNode, OLDEST_NODE } from '../../support/processes/node-versions.ts'
 import { expectSuccess, VITEST } from '../../support/processes/script.ts'
 
 test(
