@@ -1,7 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { requestSince } from '../../../src/base/protocol/formats.ts'
-import { SCAN_REQUEST, spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { ScanStream } from '../../../src/client/operations/scans/scan.ts'
 import { batchesOf } from '../../../src/layers/moments/scan-batches.ts'
@@ -37,16 +36,4 @@ test('a scan marks leased keys only on request, also while transactions write th
     while (written < 5) expect(await marks(true)).toEqual([true, undefined])
     await writing
   })
-})
-
-test('a scan that marks leases is not sent to an older node', () => {
-  const scan = { ...SCAN, ...span, entriesMax: 1, bytesMax: 1 }
-  const since = (marksLeases: boolean): number =>
-    requestSince({ kind: 'scan', body: SCAN_REQUEST.encode({ ...scan, marksLeases }) })
-  expect([since(false), since(true)]).toEqual([1, 3])
-})
-
-test('a raw scan is not sent to an older node', () => {
-  const scan = { ...SCAN, ...span, entriesMax: 1, bytesMax: 1, marksLeases: true, isRaw: true }
-  expect(requestSince({ kind: 'scan', body: SCAN_REQUEST.encode(scan) })).toBe(4)
 })

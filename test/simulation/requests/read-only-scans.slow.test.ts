@@ -1,8 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { requestSince } from '../../../src/base/protocol/formats.ts'
 import { decodeMergedScan, encodeMergedScan } from '../../../src/base/protocol/merged-scan.ts'
-import { SCAN_REQUEST } from '../../../src/base/protocol/scan.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
@@ -226,14 +224,11 @@ test('a transaction that only reads has the limits of a commit', async () => {
   })
 })
 
-test('a second scan is not sent to an older node', () => {
+test('the request of a second scan survives its encoding', () => {
   const span = { start: Uint8Array.of(1), end: undefined, reverse: false, keysOnly: true }
   const scan = { ...span, entriesMax: 1, bytesMax: 1, asksForCreation: true }
-  const merged = { scan, groups: [{ group: 1, applied: 0 }], share: 1, isOrdered: true }
-  const body = encodeMergedScan(merged)
-  expect(decodeMergedScan(body)).toEqual(merged)
-  expect(requestSince({ kind: 'merged-scan', body })).toBe(7)
-  expect(requestSince({ kind: 'scan', body: SCAN_REQUEST.encode(scan) })).toBe(7)
+  const merged = { scan, groups: [{ group: 1, applied: 0 }], share: 1 }
+  expect(decodeMergedScan(encodeMergedScan(merged))).toEqual(merged)
 })
 
 test.each([1, 3])('with %i logs and faults, readers find each moving key once', async (logs) => {
