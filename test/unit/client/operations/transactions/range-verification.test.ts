@@ -43,9 +43,7 @@ function verify(stored: readonly ScanEntry[], { next, unserved = [] }: Merged) {
       },
       clock: { monotonic: () => 0, wall: () => 0 },
       deadline: 1_000,
-      mergeableGroups: ({ groups }) => [
-        { groups: groups.map((group) => ({ group, applied: 0 })) }
-      ]
+      mergeableGroups: ({ groups }) => [{ groups: groups.map((group) => ({ group, applied: 0 })) }]
     },
     CHECKS,
     (why) => results.push(why ?? 'unchanged')
