@@ -28,6 +28,7 @@ export const outsideTransactions = <R>(run: () => R): R => run()
 export const detached = <F>(run: F): F => run
 
 export const enclosingAttempt = enclosingCallback
+export const awaitedByTransaction = <T>(_context: unknown, call: T): T => call
 export const runNested = (): never => panic('no call joins a transaction in the browser build')
 export const joinRead = runNested
 export const joinScan = runNested

@@ -10,6 +10,8 @@ export class CallbackWork {
   failure: { readonly error: unknown } | undefined
   /** The error of the last read, if it has failed. */
   readError: unknown
+  /** The calls of layers in progress. Each relies on what it has read until it ends. */
+  readonly layerCalls = new WaitGroup()
   readonly #context: Pick<BaseContext, 'clock' | 'timers'>
   readonly #running = new WaitGroup()
   #started = 0
@@ -60,7 +62,11 @@ export class CallbackWork {
   /** Makes the commit wait for a call of a layer, such as a write to a table. */
   track(call: Promise<unknown>): void {
     this.#begin()
-    const end = (): void => this.#running.end()
+    this.layerCalls.begin()
+    const end = (): void => {
+      this.layerCalls.end()
+      this.#running.end()
+    }
     call.then(end, (error) => {
       this.#onCallFailed(error)
       end()

@@ -22,6 +22,10 @@ type Callback<R> = (attempt: Attempt) => Promise<R>
 export const enclosingAttempt = (context: CallContext): Attempt | undefined =>
   enclosingCallback(context) as Attempt | undefined
 
+/** Keeps the enclosing transaction open for a call that has to wait before it can join. */
+export const awaitedByTransaction = <T>(context: CallContext, call: Promise<T>): Promise<T> =>
+  enclosingAttempt(context)?.work.waitFor(call) ?? call
+
 export function joinRead(attempt: Attempt, keys: readonly Uint8Array[], limits: Limits) {
   return withLimits(attempt, limits, () => attempt.read(keys))
 }
@@ -109,6 +113,10 @@ async function runOnce<R>(
   const outcome = await attempt.run(callback)
   const commits = 'result' in outcome && !attempt.isRolledBack
   const [failed] = commits ? await failedConditions(read, attempt.conditions) : []
+  // Its writes must not come between a read and a write of one of the parent's tables or queues.
+  const { layerCalls } = parent.work
+  while (commits && attempt.bufferedWrites.size > 0 && !layerCalls.isIdle)
+    await new Promise<void>((resolve) => layerCalls.wait(resolve))
   signal.throwIfAborted()
   // Another task of the parent, such as another nested transaction, has changed what it has read.
   const wasRead = (key: Uint8Array) => readNames.has(nameOfKey(key)) || attempt.mayScan(key)

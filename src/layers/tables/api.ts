@@ -181,7 +181,8 @@ export interface Table<T extends TableTypes> {
   count(filter?: Filter<T['row']>, options?: CallOptions): Promise<number>
   /**
    * Yields the matching rows one by one, each as it is when the scan reaches it. Unlike `find`, it
-   * can miss or repeat a row whose indexed values change meanwhile.
+   * can miss or repeat a row whose indexed values change meanwhile. In a transaction's callback, it
+   * yields each row at most once, with the changes that its loop has made.
    */
   scan(query?: Query<T['row']>, options?: CallOptions): AsyncIterableIterator<T['row']>
   /**

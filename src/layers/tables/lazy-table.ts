@@ -1,7 +1,7 @@
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { INTERNALS, internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'
-import { enclosingAttempt } from '../../client/transactions/joined-calls.ts'
+import { awaitedByTransaction } from '../../client/transactions/joined-calls.ts'
 import type { Table, TableTypes } from './api.ts'
 import { copyArgument, copyQuery } from './argument-copy.ts'
 import { grantMissingTable } from './grant.ts'
@@ -79,11 +79,7 @@ function accessTo(opener: TableOpener, opening: Opening | undefined): WithTable 
       async () => await run(await opener.openLatest(limits))
     )
   }
-  // An enclosing transaction must not commit while the call waits for its table.
-  return (options, call) => {
-    const result = access(options, call)
-    return enclosingAttempt(context)?.work.waitFor(result) ?? result
-  }
+  return (options, call) => awaitedByTransaction(context, access(options, call))
 }
 
 /** After its first row, a scan stays with its table. */

@@ -8,6 +8,7 @@ import { hasCode } from '../../client/calls/promises.ts'
 import { bytes } from '../../client/codecs/codecs.ts'
 import { checkMarker, claimPrefix, isClaimed } from '../../client/keys/claim-prefix.ts'
 import { outsideTransactions } from '../../client/operations/callback-context.ts'
+import { awaitedByTransaction } from '../../client/transactions/joined-calls.ts'
 import type { Definitions, OpenOptions, Tables } from './api.ts'
 import { checkSections, LAYOUT, PREFIX_DEFAULT } from './catalogue.ts'
 import { checkDefinition } from './definition.ts'
@@ -147,16 +148,20 @@ function transactionsOf<V>(kv: KeyMesh<V>, openers: readonly TableOpener[], open
     }
     return tables
   }
+  type Callback<R> = (tx: object, keys: Tx<V>) => Promise<R>
+  const transact = async <R>(run: Callback<R>, options?: CallOptions): Promise<R> => {
+    if (typeof run !== 'function') {
+      throw invalid('the first argument of transaction() must be a function')
+    }
+    if (opening) await opening.wait(callOf(options))
+    for (const opener of openers) if (!opener.feeds) await opener.tryOpen(callOf(options))
+    const commit = () => kv.transaction((keys) => run(join(keys), keys), options)
+    return await (opening ? retryIfReplaced(openers, callOf(options), commit) : commit())
+  }
+  const { context } = internalsOf(kv, 'openTables()')
   return {
     [JOIN]: join,
-    async transaction<R>(run: (tx: object, keys: Tx<V>) => Promise<R>, options?: CallOptions) {
-      if (typeof run !== 'function') {
-        throw invalid('the first argument of transaction() must be a function')
-      }
-      if (opening) await opening.wait(callOf(options))
-      for (const opener of openers) if (!opener.feeds) await opener.tryOpen(callOf(options))
-      const commit = () => kv.transaction((keys) => run(join(keys), keys), options)
-      return await (opening ? retryIfReplaced(openers, callOf(options), commit) : commit())
-    }
+    transaction: <R>(run: Callback<R>, options?: CallOptions) =>
+      awaitedByTransaction(context, transact(run, options))
   }
 }

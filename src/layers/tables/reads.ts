@@ -1,8 +1,10 @@
 import { invalid } from '../../base/protocol/errors.ts'
+import { internalsOf } from '../../client/calls/internals.ts'
+import { enclosingAttempt } from '../../client/transactions/joined-calls.ts'
 import type { Page } from './api.ts'
 import { type Index, isMaintained } from './catalogue.ts'
 import { IndexDroppedError } from './errors.ts'
-import { Executor, type Source } from './executor.ts'
+import { Executor, type Match, type Source } from './executor.ts'
 import { type CheckedQuery, checkQuery, isBounds } from './query.ts'
 import type { Reader } from './reader.ts'
 import {
@@ -51,10 +53,22 @@ export const findRows = (source: Source, query: CheckedQuery): Promise<Page<Row>
 
 export async function* scanRows(source: Source, query: CheckedQuery): AsyncGenerator<Row> {
   let remaining = query.limit
+  const { context, namespace } = internalsOf(source.table.store, 'openTables()')
+  const attempt = enclosingAttempt(context)
   const executor = await Executor.prepare(source, query)
+  const visited = new Set<string>()
+  /** The loop of a transaction may have changed a row of this batch, or moved one to a later one. */
+  const refresh = async (match: Match): Promise<Match | undefined> => {
+    if (visited.has(match.name)) return undefined
+    visited.add(match.name)
+    const isWritten = attempt?.bufferedWrites.get(namespace.fullKey(match.key)) !== undefined
+    return isWritten ? executor.match(await source.reader.getEntry(match.key)) : match
+  }
   for await (const batch of executor.batches(remaining)) {
-    for (const { row } of batch) {
-      yield row
+    for (const read of batch) {
+      const match = attempt ? await refresh(read) : read
+      if (match === undefined) continue
+      yield match.row
       if (--remaining === 0) return
     }
   }

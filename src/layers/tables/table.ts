@@ -4,6 +4,7 @@ import { checkOptions } from '../../client/calls/arguments.ts'
 import { isInTransaction, refuseInTransaction } from '../../client/calls/enclosing.ts'
 import { type ClientInternals, INTERNALS, internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'
+import { awaitedByTransaction } from '../../client/transactions/joined-calls.ts'
 import type { Grant, LiveOptions, Page, Table, TableTypes } from './api.ts'
 import { isMaintained } from './catalogue.ts'
 import { countChanges } from './count-changes.ts'
@@ -80,7 +81,8 @@ export class TableClient implements Table<TableTypes> {
   }
 
   async insertMany(inputs: unknown, options?: CallOptions): Promise<Row[]> {
-    const rows = await this.#open.schema.validateMany(inputs)
+    const { context } = this[INTERNALS]
+    const rows = await awaitedByTransaction(context, this.#open.schema.validateMany(inputs))
     return await this.#transact((tx) => tx.putNew(rows), options)
   }
 
@@ -148,19 +150,22 @@ export class TableClient implements Table<TableTypes> {
   ): Promise<Row> {
     const { table, schema } = this.#open
     const { descriptor } = table
-    const row = schema.toStored(await schema.validate(input), descriptor)
+    const { context } = this[INTERNALS]
+    const validated = await awaitedByTransaction(context, schema.validate(input))
+    const row = schema.toStored(validated, descriptor)
     const needsOldRow = mode.replaces && descriptor.indexes.some(isMaintained)
     const needsReads = needsOldRow || incompleteUniqueIndexes(schema, descriptor).length > 0
-    const isBlind = !needsReads && !isInTransaction(this[INTERNALS].context)
+    const isBlind = !needsReads && !isInTransaction(context)
     if (isBlind && (await writeBlindly(table, row, mode, options))) return row
     return await this.#transact((tx) => tx.put(row, mode), options)
   }
 
   #answer<R>(query: CheckedQuery, options: CallOptions | undefined, answer: Answer<R>): Promise<R> {
-    // The reads of a callback join its transaction, which verifies them.
-    if (isInTransaction(this[INTERNALS].context))
-      return runQuery(this.#source(options), query, answer)
-    return atOneMoment(this.#open, query, checkCall(options), answer)
+    if (!isInTransaction(this[INTERNALS].context))
+      return atOneMoment(this.#open, query, checkCall(options), answer)
+    // As a nested transaction, it runs again if another task of the callback changes its rows.
+    const run = () => runQuery(this.#source({}), query, answer)
+    return this.#open.table.store.transaction(run, checkCall(options))
   }
 
   #transact<R>(run: (tx: TableTransaction) => Promise<R>, options: CallOptions = {}): Promise<R> {

@@ -317,3 +317,80 @@ test('a job cannot be completed inside another transaction', () =>
     })
     expect([code, (await jobs.counts()).pending]).toEqual(['invalid_argument', 1])
   }))
+
+const wallets = defineTable({
+  schema: z.object({ id: z.number(), sum: z.number(), mail: z.string().optional() }),
+  key: 'id',
+  indexes: { bySum: { on: 'sum' }, byMail: { on: 'mail', unique: true } }
+})
+const walletsOf = (length: number) => Array.from({ length }, (_, id) => ({ id, sum: 100 }))
+
+test('a write through db does not come between the read and the write of a call on tx', () =>
+  run(async (kv) => {
+    const db = await openTables(kv, { wallets })
+    await db.wallets.insert({ id: 1, sum: 0 })
+    await db.transaction((tx) =>
+      Promise.all([
+        tx.wallets.update({ id: 1 }, { mail: 'ada' }),
+        db.wallets.update({ id: 1 }, { sum: 5 })
+      ])
+    )
+    const { rows } = await db.wallets.find({ where: { sum: { gte: 0 } } })
+    expect(rows).toEqual([{ id: 1, sum: 5, mail: 'ada' }])
+  }))
+
+test('a joined query finds a row that another task of the callback moves', () =>
+  run(async (kv) => {
+    const db = await openTables(kv, { wallets })
+    await db.wallets.insertMany(walletsOf(140))
+    const { rows } = await kv.transaction(async () => {
+      const found = db.wallets.find({ where: { sum: { gte: 0 } } })
+      for (let id = 135; id < 140; id++) await db.wallets.update({ id }, { sum: 5 })
+      return await found
+    })
+    expect(rows).toHaveLength(140)
+  }))
+
+test('a joined scan of a table sees what its loop changes and deletes', () =>
+  run(async (kv) => {
+    const db = await openTables(kv, { wallets })
+    await db.wallets.insertMany(walletsOf(4))
+    await kv.transaction(async () => {
+      for await (const { id, sum } of db.wallets.scan()) {
+        await db.wallets.delete({ id: 2 })
+        await db.wallets.update({ id }, { sum: sum - 5 })
+        await db.wallets.update({ id: 3 }, (house) => ({ ...house, sum: house.sum + 5 }))
+      }
+    })
+    expect((await db.wallets.find()).rows.map(({ sum }) => sum)).toEqual([95, 95, 110])
+  }))
+
+test('a joined scan of an index yields no row again that its loop moves ahead', () =>
+  run(async (kv) => {
+    const db = await openTables(kv, { wallets })
+    await db.wallets.insertMany(walletsOf(130))
+    await kv.transaction(async () => {
+      for await (const { id, sum } of db.wallets.scan({ where: { sum: { lt: 115 } } }))
+        await db.wallets.update({ id }, { sum: sum + 10 })
+    })
+    expect(await db.wallets.count({ where: { sum: 110 } })).toBe(130)
+  }))
+
+test.each(['transaction', 'insert', 'upsert', 'insertMany'] as const)(
+  'a call that first waits for its table or validator fails with the callback: %s',
+  (method) =>
+    run(async (kv, { sleep }) => {
+      const slow = schema.refine(() => sleep(50).then(() => true))
+      const tables = { orders: defineTable({ schema: slow, key: 'id' }) }
+      const db = method === 'transaction' ? bindTables(kv, tables) : await openTables(kv, tables)
+      const row = { id: 1, paid: 0 }
+      const write = (): Promise<unknown> => {
+        if (method === 'transaction') return db.transaction((tx) => tx.orders.insert(row))
+        return method === 'insertMany' ? db.orders.insertMany([row]) : db.orders[method](row)
+      }
+      const failing = () => Promise.all([write(), Promise.reject(new Error('refused'))])
+      expect(await codeOf(kv.transaction(failing))).toBe('refused')
+      await sleep(2_000)
+      expect(await db.orders.count()).toBe(0)
+    })
+)
