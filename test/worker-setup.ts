@@ -1,6 +1,6 @@
 import { flushCompileCache } from 'node:module'
 import { afterAll, chai } from 'vitest'
-import { loadHash } from '../src/base/protocol/partitioning.ts'
+import { loadHash } from '../src/base/protocol/keys/partitioning.ts'
 
 // Vitest runs this before each test file.
 

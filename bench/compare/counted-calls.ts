@@ -1,6 +1,6 @@
 import process from 'node:process'
 import type { KeyMesh } from 'keymesh'
-import { loadHash, partitionOf } from '../../src/base/protocol/partitioning.ts'
+import { loadHash, partitionOf } from '../../src/base/protocol/keys/partitioning.ts'
 import { keysOf, randomIndexes } from '../load/job.ts'
 import type { Pair } from '../load/pairs.ts'
 import { CALLERS, COUNTED_LOADS, type CountedLoad } from './counted-loads.ts'

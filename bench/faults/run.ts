@@ -1,7 +1,7 @@
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { parseCommandLine } from '../../cluster/arguments.ts'
 import { runInSandbox, type Sandbox } from '../../cluster/sandbox.ts'
-import { loadHash } from '../../src/base/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/keys/partitioning.ts'
 import { rounded, whole } from '../rig/figures.ts'
 import { commitOf, machineLine, machineOf } from '../rig/machine.ts'
 import { measurementTable } from '../rig/measurements.ts'

@@ -1,5 +1,5 @@
 import type { ReadOptions } from 'keymesh'
-import { loadHash } from '../../src/base/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/keys/partitioning.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
 import { clientModule, openClient } from '../rig/keymesh.ts'
 import { sales, zipfianPairs } from './busy-keys.ts'

@@ -1,5 +1,5 @@
 import { HttpConnection } from '../../cluster/http-connection.ts'
-import { loadHash } from '../../src/base/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/keys/partitioning.ts'
 import { serve, settingsOf } from '../rig/generator.ts'
 import { withAutocannon } from './autocannon.ts'
 import { type HttpCall, httpCall } from './http-calls.ts'

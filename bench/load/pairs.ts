@@ -1,4 +1,4 @@
-import { partitionOf } from '../../src/base/protocol/partitioning.ts'
+import { partitionOf } from '../../src/base/protocol/keys/partitioning.ts'
 import { KEY_PREFIX, keysOf, randomIndexes, type Settings, type TransactionLoad } from './job.ts'
 
 /** Two keys of one transaction. */

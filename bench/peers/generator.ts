@@ -1,4 +1,4 @@
-import { loadHash } from '../../src/base/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/keys/partitioning.ts'
 import { retriesOf } from '../growth/cluster-state.ts'
 import { sales, zipfianPairs } from '../load/busy-keys.ts'
 import { runClosedLoop } from '../load/closed-loop.ts'

@@ -1,4 +1,4 @@
-import { partitionOf } from '../../src/base/protocol/partitioning.ts'
+import { partitionOf } from '../../src/base/protocol/keys/partitioning.ts'
 
 /** A key of each partition. */
 export function keyOfEach(partitions: number): string[] {

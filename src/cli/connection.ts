@@ -1,4 +1,4 @@
-import type { ClusterView } from '../base/protocol/cluster-view.ts'
+import type { ClusterView } from '../base/protocol/cluster/view.ts'
 import { errorOf } from '../base/protocol/errors.ts'
 import type { KeyMesh } from '../client/api/api.ts'
 import type { CallOptions } from '../client/api/key-api.ts'

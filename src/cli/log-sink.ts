@@ -3,7 +3,7 @@ import process from 'node:process'
 import { isatty } from 'node:tty'
 import { isError } from '../base/platform/errors.ts'
 import { type Descriptor, nonBlockingWriter } from '../base/platform/log-output.ts'
-import { withoutSecrets } from '../base/protocol/redaction.ts'
+import { withoutSecrets } from '../base/protocol/keys/redaction.ts'
 import { formatLogEntry } from './log-format.ts'
 
 /** When more output than this is buffered, the oldest lines are dropped. */

@@ -1,6 +1,6 @@
 import { DiskFault } from '../base/platform/disk.ts'
 import { KeyMeshError, OutOfBoundsError } from '../base/protocol/errors.ts'
-import { withoutSecrets } from '../base/protocol/redaction.ts'
+import { withoutSecrets } from '../base/protocol/keys/redaction.ts'
 import { InvalidOptions } from '../node/options.ts'
 import type { ConnectionSettings } from './client-settings.ts'
 import type { SettingValues } from './settings.ts'

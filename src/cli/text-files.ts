@@ -1,6 +1,6 @@
 import fs from 'node:fs'
 import { errorCode } from '../base/platform/errors.ts'
-import { findJsonError } from '../base/protocol/json-syntax.ts'
+import { findJsonError } from '../base/protocol/encoding/json-syntax.ts'
 import { InvalidOptions } from '../node/options.ts'
 
 const PIPE_MS_MAX = 5_000

@@ -1,14 +1,14 @@
 import { realClock, systemRandom } from '../base/platform/system.ts'
 import { emitWarning } from '../base/platform/warnings.ts'
-import type { ClusterView } from '../base/protocol/cluster-view.ts'
+import type { ClusterView } from '../base/protocol/cluster/view.ts'
 import { errorOf, type Failure, failure, invalid } from '../base/protocol/errors.ts'
+import { loadHash } from '../base/protocol/keys/partitioning.ts'
+import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import {
   isServedVersion,
   PROTOCOL_VERSION,
   SERVED_VERSION_MIN
-} from '../base/protocol/handshake.ts'
-import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
-import { loadHash } from '../base/protocol/partitioning.ts'
+} from '../base/protocol/links/handshake.ts'
 import type { Consistency, KeyMesh, Multiaddr } from './api/api.ts'
 import type { Codec } from './api/key-api.ts'
 import type { KeyMeshReader } from './api/reader-api.ts'

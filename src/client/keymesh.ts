@@ -1,8 +1,9 @@
 import { withCallers } from './calls/callers.ts'
 import '../base/platform/async-dispose.ts'
+import { shareClasses } from '../base/platform/package-copies.ts'
 import { WaitGroup } from '../base/platform/wait-group.ts'
 import { equalBytes } from '../base/protocol/bytes.ts'
-import { shareClasses } from '../base/protocol/copies.ts'
+import type { KeyResult } from '../base/protocol/commands/result.ts'
 import {
   CODES,
   ConflictError,
@@ -11,10 +12,9 @@ import {
   invalid,
   UndecodableError
 } from '../base/protocol/errors.ts'
-import { type DataOperation, keepsTtl } from '../base/protocol/key-operation.ts'
-import { outOfBounds } from '../base/protocol/out-of-bounds.ts'
-import type { ReadRecord } from '../base/protocol/read.ts'
-import type { KeyResult } from '../base/protocol/result.ts'
+import { type DataOperation, keepsTtl } from '../base/protocol/keys/operation.ts'
+import { outOfBounds } from '../base/protocol/keys/out-of-bounds.ts'
+import type { ReadRecord } from '../base/protocol/reads/read.ts'
 import type {
   Check,
   Cleared,

@@ -1,5 +1,5 @@
 import '../base/platform/async-dispose.ts'
-import { shareClasses } from '../base/protocol/copies.ts'
+import { shareClasses } from '../base/platform/package-copies.ts'
 import { CODES, errorOf, failure } from '../base/protocol/errors.ts'
 import type { GetOptions } from './api/api.ts'
 import type { Codec, Entry, Key } from './api/key-api.ts'

@@ -1,7 +1,7 @@
 import type { Clock } from '../base/platform/clock.ts'
 import type { LogFields, Logger } from '../base/platform/logger.ts'
+import { groupsByLog } from '../base/protocol/cluster/log-placement.ts'
 import type { GroupId } from '../base/protocol/ids.ts'
-import { groupsByLog } from '../base/protocol/log-placement.ts'
 import { RECENT_MS } from '../base/protocol/timing.ts'
 import type { NodeServer } from '../core/server/node.ts'
 

@@ -2,12 +2,12 @@
 
 import { emitWarning } from '../base/platform/warnings.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
-import { checkNodeVersion } from '../base/protocol/node-version.ts'
 import type { KeyMesh } from '../client/api/api.ts'
 import type { Codec } from '../client/api/key-api.ts'
 import { internalsOf } from '../client/calls/internals.ts'
 import { closeGracefully } from '../client/close.ts'
 import { jsonOrText } from '../client/codecs/codecs.ts'
+import { checkNodeVersion } from '../client/connectors/node-version.ts'
 import { openKeyMesh } from '../client/keymesh.ts'
 import { createLocalContext } from '../core/runtime/local-client.ts'
 import { STOPPING } from '../interfaces/backend/node-backend.ts'

@@ -8,8 +8,8 @@ import {
   residentBytes
 } from '../base/platform/process-usage.ts'
 import { machineBoot, realClock, realTimers, systemRandom } from '../base/platform/system.ts'
-import type { ClusterSettings } from '../base/protocol/cluster-map.ts'
-import { loadHash } from '../base/protocol/partitioning.ts'
+import type { ClusterSettings } from '../base/protocol/cluster/map.ts'
+import { loadHash } from '../base/protocol/keys/partitioning.ts'
 import { type Libp2pTransport, openLibp2p } from '../base/transport/mesh/libp2p.ts'
 import { isDialable } from '../base/transport/mesh/libp2p-host.ts'
 import { InvalidCertificate } from '../base/transport/tls/certificate-files.ts'

@@ -1,5 +1,5 @@
 import { errorMessage } from '../base/platform/errors.ts'
-import { shareClasses } from '../base/protocol/copies.ts'
+import { shareClasses } from '../base/platform/package-copies.ts'
 import { KeyMeshError } from '../base/protocol/errors.ts'
 import type { SimulationReport } from './api.ts'
 

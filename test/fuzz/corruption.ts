@@ -1,7 +1,7 @@
 import * as fc from 'fast-check'
 import { concatBytes, Malformed } from '../../src/base/protocol/bytes.ts'
-import { decodeFrame } from '../../src/base/protocol/frame.ts'
-import { packAfter } from '../../src/base/protocol/msgpack.ts'
+import { packAfter } from '../../src/base/protocol/encoding/msgpack.ts'
+import { decodeFrame } from '../../src/base/protocol/links/frame.ts'
 import type { RecordedFrame } from './recorded-traffic.ts'
 
 /** Non-negative integers: mostly small ones and those at the boundaries of the encodings. */

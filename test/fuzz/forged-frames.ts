@@ -1,23 +1,27 @@
 import * as fc from 'fast-check'
 import { ByteWriter, concatBytes } from '../../src/base/protocol/bytes.ts'
-import type { ClusterMap, Member } from '../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap, Member } from '../../src/base/protocol/cluster/map.ts'
 import {
   type ClusterView,
   decodeClusterView,
   encodeClusterView
-} from '../../src/base/protocol/cluster-view.ts'
-import { encodeCommand } from '../../src/base/protocol/command.ts'
-import { decodeFrame, encodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
-import { KEYS } from '../../src/base/protocol/get-many.ts'
-import type { DataOperation } from '../../src/base/protocol/key-operation.ts'
+} from '../../src/base/protocol/cluster/view.ts'
+import { encodeCommand } from '../../src/base/protocol/commands/command.ts'
+import { TRANSACTION_ID } from '../../src/base/protocol/commit/transaction.ts'
+import type { DataOperation } from '../../src/base/protocol/keys/operation.ts'
 import { DISK_LEVELS, VALUE_BYTES_MAX } from '../../src/base/protocol/limits.ts'
+import { decodeFrame, encodeFrame, FRAME } from '../../src/base/protocol/links/frame.ts'
 import {
   encodeMapPush,
   encodeStatePage,
   encodeStatus
-} from '../../src/base/protocol/node-messages.ts'
-import { encodeRequest, FOLLOWER_READS, type Request } from '../../src/base/protocol/request.ts'
-import { TRANSACTION_ID } from '../../src/base/protocol/transaction.ts'
+} from '../../src/base/protocol/links/node-messages.ts'
+import {
+  encodeRequest,
+  FOLLOWER_READS,
+  type Request
+} from '../../src/base/protocol/links/request.ts'
+import { KEYS } from '../../src/base/protocol/reads/get-many.ts'
 import { transactionOperations } from '../support/state/transaction-arbitraries.ts'
 import { edgeInteger } from './corruption.ts'
 import type { RecordedFrame } from './recorded-traffic.ts'

@@ -1,9 +1,12 @@
 import * as fc from 'fast-check'
 import { concatBytes } from '../../src/base/protocol/bytes.ts'
-import type { Member } from '../../src/base/protocol/cluster-map.ts'
-import type { ClusterView } from '../../src/base/protocol/cluster-view.ts'
-import { encodeFrame, FRAME } from '../../src/base/protocol/frame.ts'
-import { encodeSnapshotChunk, encodeStatePage } from '../../src/base/protocol/node-messages.ts'
+import type { Member } from '../../src/base/protocol/cluster/map.ts'
+import type { ClusterView } from '../../src/base/protocol/cluster/view.ts'
+import { encodeFrame, FRAME } from '../../src/base/protocol/links/frame.ts'
+import {
+  encodeSnapshotChunk,
+  encodeStatePage
+} from '../../src/base/protocol/links/node-messages.ts'
 import {
   encodeConfiguration,
   encodeGroupMessages,

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check'
 import { compareBytes, concatBytes, utf8 } from '../../src/base/protocol/bytes.ts'
-import type { StateEntry } from '../../src/base/protocol/node-messages.ts'
+import type { StateEntry } from '../../src/base/protocol/links/node-messages.ts'
 import { encodeConfiguration } from '../../src/core/raft/codec.ts'
 import { hashItem, MultisetHash } from '../../src/core/state/rows/multiset-hash.ts'
 import { recordHash } from '../../src/core/state/rows/record-hash.ts'

@@ -1,6 +1,6 @@
 import { assert } from '../../src/base/platform/assert.ts'
 import { utf8, utf8Text } from '../../src/base/protocol/bytes.ts'
-import { CLIENT_HELLO, encodeHello, type Hello } from '../../src/base/protocol/handshake.ts'
+import { CLIENT_HELLO, encodeHello, type Hello } from '../../src/base/protocol/links/handshake.ts'
 import type { Channel, Transport } from '../../src/base/transport/transport.ts'
 import { SimulatedClient } from '../../src/testing/simulation/client.ts'
 import { addressOf } from '../../src/testing/simulation/node.ts'

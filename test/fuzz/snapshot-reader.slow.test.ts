@@ -1,12 +1,12 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { Malformed, utf8 } from '../../src/base/protocol/bytes.ts'
-import { encodeCommand } from '../../src/base/protocol/command.ts'
+import { encodeCommand } from '../../src/base/protocol/commands/command.ts'
 import {
   decodeStatePage,
   encodeStatePage,
   type StateEntry
-} from '../../src/base/protocol/node-messages.ts'
+} from '../../src/base/protocol/links/node-messages.ts'
 import { decodeConfiguration, encodeSnapshotMetadata } from '../../src/core/raft/codec.ts'
 import { decodeManifest } from '../../src/core/replication/snapshots/manifest.ts'
 import { SnapshotReceiver } from '../../src/core/replication/snapshots/snapshot-receiver.ts'

@@ -1,15 +1,15 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { concatBytes, Malformed } from '../../src/base/protocol/bytes.ts'
-import { decodeFrame, encodeFrame } from '../../src/base/protocol/frame.ts'
-import { pack, unpack } from '../../src/base/protocol/msgpack.ts'
+import { pack, unpack } from '../../src/base/protocol/encoding/msgpack.ts'
+import { decodeFrame, encodeFrame } from '../../src/base/protocol/links/frame.ts'
 import {
   decodeCancel,
   decodeReply,
   decodeRequest,
   encodeReply,
   encodeRequest
-} from '../../src/base/protocol/request.ts'
+} from '../../src/base/protocol/links/request.ts'
 import { scaled } from '../scale.ts'
 
 const RUNS = { numRuns: scaled(400, 5_000) }

@@ -133,7 +133,7 @@ export const OTHER_MUTANTS: readonly Mutant[] = [
     description: 'a low disk refuses a transaction that only deletes',
     edits: [
       {
-        file: 'src/base/protocol/operations.ts',
+        file: 'src/base/protocol/commands/operations.ts',
         from: "'keeps' : spaceOfWork(parts)",
         to: "'keeps' : 'grows'"
       }

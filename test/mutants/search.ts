@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util'
-import { loadHash } from '../../src/base/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/keys/partitioning.ts'
 import { runLockSeed } from '../simulation/harness/lock-seed.ts'
 import { runSeed } from '../simulation/harness/seed.ts'
 

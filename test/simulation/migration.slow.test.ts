@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../src/base/protocol/bytes.ts'
-import type { Placement } from '../../src/base/protocol/cluster-map.ts'
+import type { Placement } from '../../src/base/protocol/cluster/map.ts'
 import { SYSTEM_GROUP } from '../../src/base/protocol/ids.ts'
 import { groupOf } from '../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../src/client/routing/calls/types.ts'

@@ -1,5 +1,5 @@
 import { parseChoices, parseCommandLine, parseFlags, UserError } from '../../cluster/arguments.ts'
-import { loadHash } from '../../src/base/protocol/partitioning.ts'
+import { loadHash } from '../../src/base/protocol/keys/partitioning.ts'
 import { PLACEMENT_NAMES } from '../support/simulation/simulated-cluster.ts'
 import { HISTORY_MODES } from './faults/history.ts'
 import { ProbeCoverage } from './harness/probe-coverage.ts'

@@ -195,7 +195,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^typebox\/schema$/, /^src\/interfaces\/http\/json-body\.ts$/],
   [/^pino$/, /^src\/(base\/platform|cli)\//],
   [/^@noble\/hashes\/legacy\.js$/, /^src\/interfaces\/redis\/scripting\/sha1\.ts$/],
-  [/^@noble\/hashes\/sha2\.js$/, /^src\/base\/protocol\/range-check\.ts$/],
+  [/^@noble\/hashes\/sha2\.js$/, /^src\/base\/protocol\/commit\/range-check\.ts$/],
   [/^preact(\/hooks)?$/, /^src\/interfaces\/console\//],
   [/^react$/, /^src\/layers\/react\//],
   [/^qlobber$/, /^src\/layers\/aedes\//],
@@ -203,7 +203,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^commander$/, /^src\/cli\//],
   [/^csv-parse(\/sync)?$/, /^src\/cli\/transfer\//],
   [/^msgpackr(\/pack)?$/, /^src\/(base\/(protocol|transport)|client)\//],
-  [/^xxhash-wasm$/, /^src\/base\/protocol\/partitioning\.ts$/],
+  [/^xxhash-wasm$/, /^src\/base\/protocol\/keys\/partitioning\.ts$/],
   [/^tinyqueue$/, /^src\/testing\/simulation\//]
 ]
 
@@ -227,7 +227,9 @@ export const PURE_MODULES: ReadonlySet<string> = new Set([
 ])
 
 /** Pure files that may use `await`, because WebAssembly is compiled asynchronously at startup. */
-export const ASYNC_LOADERS: ReadonlySet<string> = new Set(['src/base/protocol/partitioning.ts'])
+export const ASYNC_LOADERS: ReadonlySet<string> = new Set([
+  'src/base/protocol/keys/partitioning.ts'
+])
 
 /** These files use only deterministic functions of Node.js modules, so they are not adapters. */
 export const DETERMINISTIC_FILES: ReadonlySet<string> = new Set([

@@ -20,7 +20,8 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
     'unit/core/storage/leveldb/repair/safe-level',
   'src/interfaces/redis/lua/values.ts#asLuaError': 'unit/interfaces/redis/scripting/examples',
   // The formats of released nodes.
-  'src/base/protocol/rejection-reason.ts#rejectionReasonOf': 'unit/base/protocol/rejection-reason',
+  'src/base/protocol/links/rejection-reason.ts#rejectionReasonOf':
+    'unit/base/protocol/rejection-reason',
   'src/client/operations/cluster/cluster-admin.ts#parseRejection':
     'unit/core/state/cluster-map/cluster',
   'src/core/auth/permissions.ts#needIn': 'unit/core/auth/permissions',
@@ -31,11 +32,11 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
 /** The places that shorten, redact or punctuate any message, whatever its words. */
 const FORMATTERS = [
   'src/base/protocol/inspection/advice.ts#reasonOf',
-  'src/base/protocol/redaction.ts#withoutUserData',
-  'src/base/protocol/request.ts#encodeReply',
+  'src/base/protocol/keys/redaction.ts#withoutUserData',
+  'src/base/protocol/links/request.ts#encodeReply',
   'src/cli/keys/txn.ts#UnknownTransactionError',
   'src/cli/output.ts#printMessage',
-  'src/base/protocol/redaction.ts#withoutSecrets',
+  'src/base/protocol/keys/redaction.ts#withoutSecrets',
   'src/interfaces/console/cluster/activity.tsx#Events',
   'src/interfaces/console/text/format.ts#sentence',
   'src/interfaces/redis/engine/command-table.ts#runCommand',

@@ -1,4 +1,4 @@
-import { RETIRED_STEP_CODECS } from '../../src/base/protocol/retired-steps.ts'
+import { RETIRED_STEP_CODECS } from '../../src/base/protocol/commit/retired-steps.ts'
 import { lineOf, type Source, type Syntax, walk } from './source.ts'
 
 /** The folders that handle commands. Elsewhere, `create` and `commit` mean other things. */

@@ -1,4 +1,4 @@
-import { SERVED_VERSION_MIN } from '../../src/base/protocol/handshake.ts'
+import { SERVED_VERSION_MIN } from '../../src/base/protocol/links/handshake.ts'
 import { lineOf, type Source, type Syntax, walk } from './source.ts'
 
 // A node upgrades an old cluster before it serves. A comparison with a version that every served

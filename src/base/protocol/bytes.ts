@@ -1,5 +1,5 @@
 import { panic } from '../platform/assert.ts'
-import { transientSlab } from './slab.ts'
+import { transientSlab } from './encoding/slab.ts'
 
 export const JSDOM_ADVICE =
   'run this test file in the environment "node" ' +

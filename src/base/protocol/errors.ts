@@ -1,6 +1,6 @@
 import { isError } from '../platform/errors.ts'
+import { shareClasses } from '../platform/package-copies.ts'
 import { extendStackLimit, setStackLimit } from '../platform/stacks.ts'
-import { shareClasses } from './copies.ts'
 /**
  * `not_applied`: the request changed nothing and never will. `unknown`: it may have been applied,
  * or may still be.

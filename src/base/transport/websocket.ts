@@ -1,7 +1,7 @@
 import type { Cancel, Timers } from '../platform/clock.ts'
 import { concatBytes, NO_BYTES, utf8Text } from '../protocol/bytes.ts'
-import { readHello } from '../protocol/handshake.ts'
-import { decodeVerdict, SOCKET_LOGIN, SOCKET_PATH } from '../protocol/socket-login.ts'
+import { readHello } from '../protocol/links/handshake.ts'
+import { decodeVerdict, SOCKET_LOGIN, SOCKET_PATH } from '../protocol/links/socket-login.ts'
 import type { DialFailure, Link, PeerId, Transport, TransportHandlers } from './transport.ts'
 
 /** While this much is unsent, `send` returns false. */

@@ -7,7 +7,7 @@ import {
   unusedAdmissions
 } from '../../base/protocol/access/policy.ts'
 import type { PolicyChange } from '../../base/protocol/access/policy-change.ts'
-import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster/map.ts'
 import { isDenial, KeyMeshError } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { changePolicy, fetchClientReport, fetchFullMap } from '../../client/auth/administration.ts'

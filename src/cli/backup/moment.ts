@@ -1,4 +1,4 @@
-import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { resolveTypedTime } from '../../client/keys/typed-time.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'

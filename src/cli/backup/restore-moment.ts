@@ -1,5 +1,5 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import { dateOfMoment } from '../../base/protocol/dates.ts'
+import { dateOfMoment } from '../../base/protocol/history/dates.ts'
 import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'

@@ -1,4 +1,4 @@
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'

@@ -1,4 +1,4 @@
-import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import type { Skip, UndoneTransaction } from '../../layers/backup/undo/undo.ts'
 import { formatCount } from '../progress.ts'

@@ -1,5 +1,5 @@
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import type { OperatorChange } from '../../base/protocol/cluster-operation.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
+import type { OperatorChange } from '../../base/protocol/cluster/operation.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { computePlan, lackOfRoom } from '../../core/placement/status/preview.ts'

@@ -1,5 +1,5 @@
-import type { NodeRecord } from '../../base/protocol/cluster-map.ts'
-import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import type { NodeRecord } from '../../base/protocol/cluster/map.ts'
+import type { ClusterView } from '../../base/protocol/cluster/view.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { describeGroups } from '../../core/placement/status/advice.ts'
 import { clusterStatus } from '../../core/placement/status/cluster-status.ts'

@@ -1,4 +1,4 @@
-import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import type { ClusterView } from '../../base/protocol/cluster/view.ts'
 import { describeTwoPhaseShare, twoPhaseShare } from '../../base/protocol/health/load.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import type { NodeLoad } from '../../base/protocol/inspection/api.ts'

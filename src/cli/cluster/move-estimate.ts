@@ -1,13 +1,13 @@
 import { sum } from '../../base/platform/sum.ts'
-import type { PlacementStatus } from '../../base/protocol/cluster-operation.ts'
-import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import { groupsByLog, placementOf } from '../../base/protocol/cluster/log-placement.ts'
+import type { PlacementStatus } from '../../base/protocol/cluster/operation.ts'
+import type { ClusterView } from '../../base/protocol/cluster/view.ts'
 import {
   type GroupId,
   type NodeId,
   partitionOfGroup,
   SYSTEM_GROUP
 } from '../../base/protocol/ids.ts'
-import { groupsByLog, placementOf } from '../../base/protocol/log-placement.ts'
 import { copiedBytesOf } from '../../core/replication/space/footprints.ts'
 
 const ESTIMATE_AFTER_MS = 5_000

@@ -1,6 +1,6 @@
 import { setTimeout as delay } from 'node:timers/promises'
 import { realClock } from '../../base/platform/system.ts'
-import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import type { ClusterView } from '../../base/protocol/cluster/view.ts'
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { toPromise } from '../../client/calls/promises.ts'

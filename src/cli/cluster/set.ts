@@ -1,6 +1,6 @@
 import { formatDuration } from '../../base/platform/units.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import type { ClusterView } from '../../base/protocol/cluster-view.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
+import type { ClusterView } from '../../base/protocol/cluster/view.ts'
 import {
   type NewSettings,
   rowsOf,

@@ -1,5 +1,5 @@
 import { formatRoundedSize } from '../../base/platform/units.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { CAUSE_LABELS, type Cause } from '../../base/protocol/inspection/causes.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import {

@@ -1,4 +1,4 @@
-import { isWeight, WEIGHT_TEXT } from '../../base/protocol/preferences.ts'
+import { isWeight, WEIGHT_TEXT } from '../../base/protocol/cluster/preferences.ts'
 import { clusterStatus } from '../../core/placement/status/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster-map/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'

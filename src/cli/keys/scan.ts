@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
 import { compareBytes } from '../../base/protocol/bytes.ts'
-import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { Consistency } from '../../client/api/api.ts'
 import type { CallOptions, Entry, KeyEntry, Range } from '../../client/api/key-api.ts'
 import type { Snapshot, SnapshotScanOptions } from '../../client/api/snapshot-api.ts'

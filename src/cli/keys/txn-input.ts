@@ -1,8 +1,8 @@
 import { parseDuration } from '../../base/platform/units.ts'
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import { boundsProblem, type Increment } from '../../base/protocol/key-operation.ts'
+import { boundsProblem, type Increment } from '../../base/protocol/keys/operation.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
-import type { ReadRecord } from '../../base/protocol/read.ts'
+import type { ReadRecord } from '../../base/protocol/reads/read.ts'
 import type {
   Condition,
   TransactionRequest,

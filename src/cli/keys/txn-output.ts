@@ -1,6 +1,6 @@
 import { Buffer } from 'node:buffer'
+import { type Check, formatTransactionId } from '../../base/protocol/commit/transaction.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { type Check, formatTransactionId } from '../../base/protocol/transaction.ts'
 import type {
   StepResult,
   TransactionOutcome,

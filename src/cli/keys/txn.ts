@@ -1,11 +1,11 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
-import { errorOf, type Failure, failure, UnknownOutcomeError } from '../../base/protocol/errors.ts'
 import {
   formatTransactionId,
   parseTransactionId,
   type TransactionRef
-} from '../../base/protocol/transaction.ts'
+} from '../../base/protocol/commit/transaction.ts'
+import { errorOf, type Failure, failure, UnknownOutcomeError } from '../../base/protocol/errors.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
 import type {
   TransactionOutcome,

@@ -1,6 +1,6 @@
 import process from 'node:process'
 import { policyOf } from '../../base/protocol/access/policy.ts'
-import { dateOfMoment } from '../../base/protocol/dates.ts'
+import { dateOfMoment } from '../../base/protocol/history/dates.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
 import { type Cluster, fullMapOf, mapOf, refusal } from '../../layers/moments/cluster.ts'

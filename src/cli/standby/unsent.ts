@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs'
 import { utf8 } from '../../base/protocol/bytes.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { createBackup } from '../../layers/backup-files/create.ts'

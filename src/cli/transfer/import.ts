@@ -1,6 +1,6 @@
 import { concatBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { losslessText } from '../../base/protocol/lossless-text.ts'
-import { loadHash } from '../../base/protocol/partitioning.ts'
+import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
+import { loadHash } from '../../base/protocol/keys/partitioning.ts'
 import { backendOf } from '../../client/keymesh.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import { redisKeyOf } from '../../client/redis/key-layout.ts'

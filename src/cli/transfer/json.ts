@@ -1,5 +1,5 @@
 import { errorMessage } from '../../base/platform/errors.ts'
-import { findJsonError } from '../../base/protocol/json-syntax.ts'
+import { findJsonError } from '../../base/protocol/encoding/json-syntax.ts'
 import { type Format, type Input, invalidLine, LINE_LENGTH_MAX, type Line } from './format.ts'
 import { type Fields, quote, type Row, refuse } from './record.ts'
 

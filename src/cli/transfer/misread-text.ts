@@ -1,5 +1,5 @@
 import { isError } from '../../base/platform/errors.ts'
-import { losslessText } from '../../base/protocol/lossless-text.ts'
+import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
 import { jsonOrText } from '../../client/codecs/codecs.ts'
 import { formatCount } from '../progress.ts'
 import { MAY_BE_JSON } from './json.ts'

@@ -1,9 +1,9 @@
 import { parseDuration } from '../../base/platform/units.ts'
-import { CONTENT_ENCODING_PATTERN } from '../../base/protocol/attributes.ts'
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import { type Corrected, dateOf } from '../../base/protocol/dates.ts'
+import { type Corrected, dateOf } from '../../base/protocol/history/dates.ts'
+import { CONTENT_ENCODING_PATTERN } from '../../base/protocol/keys/attributes.ts'
 import { KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../../base/protocol/limits.ts'
-import type { ScanEntry } from '../../base/protocol/scan.ts'
+import type { ScanEntry } from '../../base/protocol/reads/scan.ts'
 
 // The fields of a key in the files of `export` and `import`: JSON properties or CSV columns.
 

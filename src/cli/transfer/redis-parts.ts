@@ -1,5 +1,5 @@
-import { type Corrected, clusterTimeOf } from '../../base/protocol/dates.ts'
-import type { ScanEntry } from '../../base/protocol/scan.ts'
+import { type Corrected, clusterTimeOf } from '../../base/protocol/history/dates.ts'
+import type { ScanEntry } from '../../base/protocol/reads/scan.ts'
 import { toPromise } from '../../client/calls/promises.ts'
 import { replyBytes } from '../../client/redis/codec.ts'
 import type { RedisKey } from '../../client/redis/key-layout.ts'

@@ -1,5 +1,5 @@
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import { findJsonError } from '../../base/protocol/json-syntax.ts'
+import { findJsonError } from '../../base/protocol/encoding/json-syntax.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import { type RedisKey, redisKeyOf } from '../../client/redis/key-layout.ts'
 import type { ByteString } from '../../client/redis/reply.ts'

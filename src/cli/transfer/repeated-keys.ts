@@ -1,5 +1,5 @@
 import { indexOfFirst } from '../../base/platform/binary-search.ts'
-import { hash64 } from '../../base/protocol/partitioning.ts'
+import { hash64 } from '../../base/protocol/keys/partitioning.ts'
 
 /**
  * Counts how often a key occurs again. It keeps a 64-bit hash of each key, because a Set of the

@@ -1,6 +1,6 @@
 import { CLIENT_REPORT, type ClientReport } from '../../base/protocol/access/client-report.ts'
 import { encodePolicyChange, type PolicyChange } from '../../base/protocol/access/policy-change.ts'
-import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster-map.ts'
+import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster/map.ts'
 import { errorOf, type Failure } from '../../base/protocol/errors.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../operations/cluster/cluster-admin.ts'

@@ -1,6 +1,6 @@
 import { KEY_PERMISSIONS, type KeyPermission } from '../../base/protocol/access/policy.ts'
 import { utf8Text } from '../../base/protocol/bytes.ts'
-import { SOCKET_TOKEN_BYTES_MAX } from '../../base/protocol/socket-login.ts'
+import { SOCKET_TOKEN_BYTES_MAX } from '../../base/protocol/links/socket-login.ts'
 import { fromBase64Url } from './base64url.ts'
 
 /** The claims of a visitor's JSON Web Token (RFC 7519). Each permission is a list of prefixes. */

@@ -1,17 +1,21 @@
 import { compareBytes, concatBytes, toUint8Array } from '../../base/protocol/bytes.ts'
+import { losslessBytes } from '../../base/protocol/encoding/lossless-text.ts'
 import { errorOf, failure, invalid, KeyMeshError } from '../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
-import { boundsProblem, type Increment, type PutExpiry } from '../../base/protocol/key-operation.ts'
+import {
+  boundsProblem,
+  type Increment,
+  type PutExpiry
+} from '../../base/protocol/keys/operation.ts'
+import { partitionOfPrefix } from '../../base/protocol/keys/partitioning.ts'
+import { withoutSecrets } from '../../base/protocol/keys/redaction.ts'
 import {
   KEY_BYTES_MAX,
   TIMEOUT_MS_MAX,
   TTL_MS_MAX,
   VALUE_BYTES_MAX
 } from '../../base/protocol/limits.ts'
-import { losslessBytes } from '../../base/protocol/lossless-text.ts'
-import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
-import { withoutSecrets } from '../../base/protocol/redaction.ts'
-import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { type KeySpan, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { Consistency, Fence } from '../api/api.ts'
 import type { Bounds, Codec, Key } from '../api/key-api.ts'
 import { describeValue } from '../codecs/codecs.ts'

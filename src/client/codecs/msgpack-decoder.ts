@@ -1,5 +1,5 @@
+import { type Dialect, readMsgpack } from '../../base/protocol/encoding/msgpack-reader.ts'
 import { VALUE_DEPTH_MAX } from '../../base/protocol/limits.ts'
-import { type Dialect, readMsgpack } from '../../base/protocol/msgpack-reader.ts'
 
 const USER_DATA: Dialect = {
   depthMax: VALUE_DEPTH_MAX,

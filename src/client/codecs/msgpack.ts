@@ -1,6 +1,6 @@
 import { Packr } from 'msgpackr/pack'
 import { builtinTypeOf, toUint8Array } from '../../base/protocol/bytes.ts'
-import { UINT8 } from '../../base/protocol/msgpack-reader.ts'
+import { UINT8 } from '../../base/protocol/encoding/msgpack-reader.ts'
 import type { Codec } from '../api/key-api.ts'
 import { checkEncodable, type Format } from './codecs.ts'
 import { decodeMsgpack } from './msgpack-decoder.ts'

@@ -1,7 +1,7 @@
 import { separateTimers } from '../../base/platform/system.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { SOCKET_TOKEN_BYTES_MAX } from '../../base/protocol/socket-login.ts'
+import { SOCKET_TOKEN_BYTES_MAX } from '../../base/protocol/links/socket-login.ts'
 import { WebSocketTransport } from '../../base/transport/websocket.ts'
 import type { Connector, ConnectorOptions } from './connector.ts'
 

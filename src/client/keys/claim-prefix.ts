@@ -1,6 +1,6 @@
 import { compareBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { invalid, KeyMeshError } from '../../base/protocol/errors.ts'
-import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { KeyMesh } from '../api/api.ts'
 import type { CallOptions, Range } from '../api/key-api.ts'
 import { bytes, describeValue } from '../codecs/codecs.ts'

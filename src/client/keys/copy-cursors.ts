@@ -1,4 +1,4 @@
-import { cursorKeyOf } from '../../base/protocol/copy-target.ts'
+import { cursorKeyOf } from '../../base/protocol/backup/copy-target.ts'
 import type { KeyMesh } from '../api/api.ts'
 import type { CallOptions } from '../api/key-api.ts'
 import { internalsOf } from '../calls/internals.ts'

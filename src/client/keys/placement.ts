@@ -1,5 +1,5 @@
 import { invalid } from '../../base/protocol/errors.ts'
-import { hash64, hashedPart } from '../../base/protocol/partitioning.ts'
+import { hash64, hashedPart } from '../../base/protocol/keys/partitioning.ts'
 import type { Key } from '../api/key-api.ts'
 import { describeArgument, keyPart } from '../calls/arguments.ts'
 

@@ -1,5 +1,5 @@
 import { compareBytes, concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import type { ScanOptions } from '../api/api.ts'
 import type { Entry, KeyEntry } from '../api/key-api.ts'

@@ -1,6 +1,6 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { ClientInternals } from '../calls/internals.ts'
 import { hasCode, toPromise } from '../calls/promises.ts'
 import {

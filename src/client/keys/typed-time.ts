@@ -1,7 +1,7 @@
 import { parseDuration } from '../../base/platform/units.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { momentAt } from '../../base/protocol/moment.ts'
+import { momentAt } from '../../base/protocol/history/moment.ts'
 import { toPromise } from '../calls/promises.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import {

@@ -1,6 +1,6 @@
 import { errorMessage } from '../../base/platform/errors.ts'
+import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
 import { errorOf, invalid } from '../../base/protocol/errors.ts'
-import { losslessText } from '../../base/protocol/lossless-text.ts'
 import type { KeyMesh, Lock, LockOptions } from '../api/api.ts'
 import type { Key } from '../api/key-api.ts'
 import { checkNames, checkValue } from '../calls/arguments.ts'

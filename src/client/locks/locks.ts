@@ -1,7 +1,9 @@
 import { rejection, withCallers } from '../calls/callers.ts'
 import '../../base/platform/async-dispose.ts'
+import { shareClasses } from '../../base/platform/package-copies.ts'
 import { compareBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { shareClasses } from '../../base/protocol/copies.ts'
+import type { LockView } from '../../base/protocol/commands/lock.ts'
+import { type LockCheck, leaseProblem } from '../../base/protocol/commit/transaction.ts'
 import { errorOf, type Failure, invalid, KeyMeshError } from '../../base/protocol/errors.ts'
 import {
   LOCK_OWNER_BYTES_MAX,
@@ -10,8 +12,6 @@ import {
   LOCK_WAIT_MS_MAX,
   SEMAPHORE_LIMIT_MAX
 } from '../../base/protocol/limits.ts'
-import type { LockView } from '../../base/protocol/lock.ts'
-import { type LockCheck, leaseProblem } from '../../base/protocol/transaction.ts'
 import type { Fence, KeyMesh, Lock, LockOptions, LockStatus } from '../api/api.ts'
 import type { Key } from '../api/key-api.ts'
 import {

@@ -3,7 +3,7 @@
 
 import { AsyncLocalStorage } from 'node:async_hooks'
 import process from 'node:process'
-import { RELEASE } from '../../base/protocol/inspection/release.ts'
+import { RELEASE } from '../../base/platform/release.ts'
 
 export interface RunningCallback {
   /** Identifies the client of the transaction. */

@@ -1,4 +1,3 @@
-import type { GroupId } from '../../base/protocol/ids.ts'
 import {
   anyCount,
   constant,
@@ -8,8 +7,9 @@ import {
   list,
   maybe,
   varint
-} from '../../base/protocol/layout/layout.ts'
-import { struct } from '../../base/protocol/layout/struct.ts'
+} from '../../base/protocol/encoding/layout.ts'
+import { struct } from '../../base/protocol/encoding/struct.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
 import { oneOf, REPLY, STRING, STRINGS, type TypedBy } from './codec.ts'
 import { CATALOG_DATABASE, type RedisKey } from './key-layout.ts'
 import type { Argv, Blocked, ByteString, Reply } from './reply.ts'

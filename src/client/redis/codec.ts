@@ -5,8 +5,8 @@ import {
   layout,
   list,
   type ValueOf
-} from '../../base/protocol/layout/layout.ts'
-import type { Flat } from '../../base/protocol/layout/struct.ts'
+} from '../../base/protocol/encoding/layout.ts'
+import type { Flat } from '../../base/protocol/encoding/struct.ts'
 import { sliceToByteString, toBytesAfter } from './byte-string.ts'
 import { type ByteString, isArrayReply, NULL_ARRAY, type Reply, type TaggedReply } from './reply.ts'
 import { ITEMS_PER_STEP, type Steps } from './steps.ts'

@@ -7,8 +7,8 @@ import {
   pair,
   type ValueOf,
   varint
-} from '../../base/protocol/layout/layout.ts'
-import { struct } from '../../base/protocol/layout/struct.ts'
+} from '../../base/protocol/encoding/layout.ts'
+import { struct } from '../../base/protocol/encoding/struct.ts'
 import { messageOf } from './codec.ts'
 
 /** `ttlSumMs` is the sum of the remaining TTLs of the `expiring` keys. */

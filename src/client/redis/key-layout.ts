@@ -1,5 +1,5 @@
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
-import { partitionOf } from '../../base/protocol/partitioning.ts'
+import { partitionOf } from '../../base/protocol/keys/partitioning.ts'
 import { DATABASES, type Section, sectionOf } from '../../base/protocol/redis/databases.ts'
 import { toBytes } from './byte-string.ts'
 import type { ByteString } from './reply.ts'

@@ -1,5 +1,4 @@
 import { Malformed } from '../../base/protocol/bytes.ts'
-import { HEX_ID } from '../../base/protocol/ids.ts'
 import {
   anyCount,
   boolean,
@@ -8,9 +7,10 @@ import {
   mapOf,
   type ValueOf,
   varint
-} from '../../base/protocol/layout/layout.ts'
-import { struct } from '../../base/protocol/layout/struct.ts'
-import type { Confirmation } from '../../base/protocol/read.ts'
+} from '../../base/protocol/encoding/layout.ts'
+import { struct } from '../../base/protocol/encoding/struct.ts'
+import { HEX_ID } from '../../base/protocol/ids.ts'
+import type { Confirmation } from '../../base/protocol/reads/read.ts'
 import type { Answer } from '../../base/protocol/redis/operations.ts'
 import type { Completed, Lookups, SequenceNumber } from './call.ts'
 import {

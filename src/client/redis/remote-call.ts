@@ -1,7 +1,7 @@
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { type Failure, failure, type OrFailure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import type { Confirmation } from '../../base/protocol/read.ts'
+import type { Confirmation } from '../../base/protocol/reads/read.ts'
 import { backOff } from '../routing/calls/retry.ts'
 import type { CallOf, CallOutcome, RequestOptions } from '../routing/calls/types.ts'
 import type { RequestRouter } from '../routing/request-router.ts'

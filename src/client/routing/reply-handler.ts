@@ -2,9 +2,9 @@ import { probe } from '../../base/platform/code-probe.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { failure, isDenial } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
-import { mergeExpiries } from '../../base/protocol/read.ts'
-import { rejectionReasonOf } from '../../base/protocol/rejection-reason.ts'
-import type { Reply } from '../../base/protocol/request.ts'
+import { rejectionReasonOf } from '../../base/protocol/links/rejection-reason.ts'
+import type { Reply } from '../../base/protocol/links/request.ts'
+import { mergeExpiries } from '../../base/protocol/reads/read.ts'
 import {
   type Call,
   consistencyOf,

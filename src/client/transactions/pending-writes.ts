@@ -1,13 +1,13 @@
-import { COUNTER, integerIn } from '../../base/protocol/attributes.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
+import { COUNTER, integerIn } from '../../base/protocol/keys/attributes.ts'
 import {
   hasBounds,
   type Increment,
   keepsTtl,
   type PutExpiry
-} from '../../base/protocol/key-operation.ts'
-import type { ReadRecord } from '../../base/protocol/read.ts'
+} from '../../base/protocol/keys/operation.ts'
+import type { ReadRecord } from '../../base/protocol/reads/read.ts'
 import { nameOfKey, type TransactionStep } from '../operations/transactions/transaction-steps.ts'
 
 type Write = Extract<TransactionStep, { type: 'put' | 'delete' | 'increment' }>

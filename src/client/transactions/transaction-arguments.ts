@@ -1,5 +1,5 @@
+import type { KeyResult } from '../../base/protocol/commands/result.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import type { KeyResult } from '../../base/protocol/result.ts'
 import type { Check, Counted, TxnOp } from '../api/api.ts'
 import type { Key } from '../api/key-api.ts'
 import {

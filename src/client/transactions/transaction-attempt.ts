@@ -1,9 +1,9 @@
+import { shareClasses } from '../../base/platform/package-copies.ts'
 import { utf8Text } from '../../base/protocol/bytes.ts'
-import { shareClasses } from '../../base/protocol/copies.ts'
+import { SCANNED_KEYS_MAX } from '../../base/protocol/commit/range-check.ts'
+import type { LockCheck, WorkCheck } from '../../base/protocol/commit/transaction.ts'
 import { ConflictError, errorOf, failure, invalid } from '../../base/protocol/errors.ts'
-import { SCANNED_KEYS_MAX } from '../../base/protocol/range-check.ts'
-import type { ReadRecord } from '../../base/protocol/read.ts'
-import type { LockCheck, WorkCheck } from '../../base/protocol/transaction.ts'
+import type { ReadRecord } from '../../base/protocol/reads/read.ts'
 import type { Check, CounterOptions, ExpiryOptions, Fence, Tx } from '../api/api.ts'
 import type { Codec, Entry, Key, KeyEntry, TxScanOptions } from '../api/key-api.ts'
 import {

@@ -1,6 +1,6 @@
-import { type Corrected, dateOf, dateOfStamp } from '../../base/protocol/dates.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import type { WatchedChange } from '../../base/protocol/watch.ts'
+import { type Corrected, dateOf, dateOfStamp } from '../../base/protocol/history/dates.ts'
+import type { WatchedChange } from '../../base/protocol/reads/watch.ts'
 import type { ChangeBatch, ChangesOptions, KeyMetadata } from '../api/changes-api.ts'
 import { checkFlag, checkNames, checkSignal } from '../calls/arguments.ts'
 import type { ClientInternals } from '../calls/internals.ts'

@@ -5,7 +5,7 @@ import {
   policyOf,
   type StoredToken
 } from '../../base/protocol/access/policy.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { toBase64Url } from '../../client/auth/base64url.ts'
 import { isSameHash, publicKeyOf, sha256 } from '../../client/auth/cryptography.ts'

@@ -1,4 +1,6 @@
 import { unreachable } from '../../base/platform/assert.ts'
+import type { BarrierStep } from '../../base/protocol/backup/barrier.ts'
+import { type CopyTargetStep, cursorKeyOf } from '../../base/protocol/backup/copy-target.ts'
 import {
   type BackupOperation,
   type BackupRef,
@@ -7,10 +9,8 @@ import {
   type RewindBackup
 } from '../../base/protocol/backup/operation.ts'
 import type { BackupQuery } from '../../base/protocol/backup/query.ts'
-import type { BarrierStep } from '../../base/protocol/barrier.ts'
-import { type CopyTargetStep, cursorKeyOf } from '../../base/protocol/copy-target.ts'
-import { spanOfPrefix } from '../../base/protocol/scan.ts'
-import type { SealStep } from '../../base/protocol/seal.ts'
+import type { SealStep } from '../../base/protocol/backup/seal.ts'
+import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { Action, Need } from './permissions.ts'
 import { scannedPartitionsOf } from './rate-limits.ts'
 

@@ -1,12 +1,12 @@
-import { startsWith } from '../../base/protocol/bytes.ts'
-import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
 import {
   type DecodedTable,
   decodeRowGrants,
   grantedTags,
   prefixesOf
-} from '../../base/protocol/tables/row-grants.ts'
-import { tagsOf } from '../../base/protocol/tables/shards.ts'
+} from '../../base/protocol/access/row-grants.ts'
+import { tagsOf } from '../../base/protocol/access/table-shards.ts'
+import { startsWith } from '../../base/protocol/bytes.ts'
+import { type KeySpan, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import { splitTuple } from '../../client/codecs/tuple.ts'
 import { parseTableKey, type TableKey } from './table-keys.ts'
 

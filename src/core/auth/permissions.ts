@@ -2,7 +2,7 @@ import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import type { KeyPermission, Role } from '../../base/protocol/access/policy.ts'
 import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { hex } from '../../base/protocol/ids.ts'
-import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { GrantedRows } from './granted-rows.ts'
 import { describeRows } from './table-keys.ts'
 

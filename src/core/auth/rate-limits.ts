@@ -1,8 +1,8 @@
 import type { Clock } from '../../base/platform/clock.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import { countedName, issuerOf } from '../../base/protocol/access/principal.ts'
-import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
-import type { KeySpan } from '../../base/protocol/scan.ts'
+import { partitionOfPrefix } from '../../base/protocol/keys/partitioning.ts'
+import type { KeySpan } from '../../base/protocol/reads/scan.ts'
 import type { Action } from './permissions.ts'
 
 /** This much data counts as one more request. */

@@ -1,5 +1,5 @@
 import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { type KeySpan, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import { decodeTuple, splitTuple } from '../../client/codecs/tuple.ts'
 
 /** The key of a row or of an index, or a prefix of one that includes the hash tag; see `Layout`. */

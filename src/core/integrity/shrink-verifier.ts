@@ -1,6 +1,6 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import { type Coroutine, runCoroutine, suspend } from '../../base/platform/coroutine.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { readIdentity } from '../mesh/identity/identity.ts'
 import type { LogReplica } from '../replication/log/log-replica.ts'

@@ -1,4 +1,4 @@
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ReplicaStorage } from '../replication/maintenance/flusher.ts'
 import type { ReplicaPort } from '../replication/partition/replica-port.ts'

@@ -1,15 +1,15 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { DiskFault } from '../../base/platform/disk.ts'
-import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
-import { FRAME } from '../../base/protocol/frame.ts'
+import type { ClusterMap, Placement } from '../../base/protocol/cluster/map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
+import { FRAME } from '../../base/protocol/links/frame.ts'
 import {
   REMOVAL_QUERIES,
   REMOVAL_REPLIES,
   REMOVALS_PER_FRAME_MAX,
   type RemovalQuery,
   type RemovalReply
-} from '../../base/protocol/node-messages.ts'
+} from '../../base/protocol/links/node-messages.ts'
 import { CHECK_MS } from '../../base/protocol/timing.ts'
 import { isOnlyVoter } from '../integrity/damaged-replicas.ts'
 import type { Identity } from '../mesh/identity/identity.ts'

@@ -1,5 +1,5 @@
 import { probe } from '../../base/platform/code-probe.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import type { DamagedReplicas } from '../integrity/damaged-replicas.ts'
 import { decodeConfiguration } from '../raft/codec.ts'

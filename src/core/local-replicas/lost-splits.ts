@@ -1,6 +1,6 @@
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { NewLog } from '../../base/protocol/cluster/log-change.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import type { LogId } from '../../base/protocol/ids.ts'
-import type { NewLog } from '../../base/protocol/log-change.ts'
 import type { Entry } from '../raft/types.ts'
 import { INITIAL_POSITION, initialGuests } from '../replication/stored-states.ts'
 import { decodeBody, takeCommands } from '../state/log/log-entry.ts'

@@ -1,6 +1,6 @@
 import { panic } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import type { ClusterMap, Placement } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap, Placement } from '../../base/protocol/cluster/map.ts'
 import {
   type GroupId,
   groupName,

@@ -1,8 +1,8 @@
 import type { Logger } from '../../base/platform/logger.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { isServedVersion, SERVED_VERSION_MIN } from '../../base/protocol/handshake.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
+import { isServedVersion, SERVED_VERSION_MIN } from '../../base/protocol/links/handshake.ts'
 import type { CallOutcome } from '../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 

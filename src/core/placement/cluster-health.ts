@@ -1,4 +1,4 @@
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import type { LogId, NodeId } from '../../base/protocol/ids.ts'
 
 /** The system leader's view of the cluster. These are hints; safety does not depend on them. */

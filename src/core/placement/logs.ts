@@ -1,6 +1,6 @@
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { groupsByLog } from '../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { type GroupId, type NodeId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import { groupsByLog } from '../../base/protocol/log-placement.ts'
 import { keyOf } from './consistent-hashing/layout.ts'
 
 export interface Log {

@@ -1,7 +1,7 @@
 import { sum } from '../../base/platform/sum.ts'
-import type { Balance } from '../../base/protocol/balance.ts'
-import type { ClusterMap, ClusterSettings, Placement } from '../../base/protocol/cluster-map.ts'
-import type { PlacementChange } from '../../base/protocol/cluster-operation.ts'
+import type { Balance } from '../../base/protocol/cluster/balance.ts'
+import type { ClusterMap, ClusterSettings, Placement } from '../../base/protocol/cluster/map.ts'
+import type { PlacementChange } from '../../base/protocol/cluster/operation.ts'
 import {
   type GroupId,
   groupOfPartition,

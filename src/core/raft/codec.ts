@@ -1,8 +1,8 @@
 import { unreachable } from '../../base/platform/assert.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../base/protocol/bytes.ts'
-import type { Member } from '../../base/protocol/cluster-map.ts'
+import type { Member } from '../../base/protocol/cluster/map.ts'
+import { bytes, converted } from '../../base/protocol/encoding/layout.ts'
 import type { LogId, ReplicaId } from '../../base/protocol/ids.ts'
-import { bytes, converted } from '../../base/protocol/layout/layout.ts'
 import { LOG_NUMBER_MAX } from '../../base/protocol/limits.ts'
 import type {
   Configuration,

@@ -1,4 +1,4 @@
-import type { Member } from '../../base/protocol/cluster-map.ts'
+import type { Member } from '../../base/protocol/cluster/map.ts'
 import type { ReplicaId } from '../../base/protocol/ids.ts'
 import type { Configuration, JointVoters } from './types.ts'
 

@@ -1,5 +1,5 @@
 import { probe } from '../../base/platform/code-probe.ts'
-import type { Member } from '../../base/protocol/cluster-map.ts'
+import type { Member } from '../../base/protocol/cluster/map.ts'
 import type { ReplicaId } from '../../base/protocol/ids.ts'
 import { becomeFollower, type Core, send } from './core.ts'
 import { UNKNOWN_INDEX } from './loss.ts'

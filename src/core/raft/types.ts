@@ -1,5 +1,5 @@
 import type { Random } from '../../base/platform/random.ts'
-import type { Member } from '../../base/protocol/cluster-map.ts'
+import type { Member } from '../../base/protocol/cluster/map.ts'
 import type { LogId, ReplicaId } from '../../base/protocol/ids.ts'
 
 export type Term = number

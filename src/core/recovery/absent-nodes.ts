@@ -1,6 +1,6 @@
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { placementOf } from '../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
-import { placementOf } from '../../base/protocol/log-placement.ts'
 
 /** A node whose disk was not given to a recovery, and would improve its result. */
 export interface AbsentNode {

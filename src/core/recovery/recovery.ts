@@ -5,8 +5,9 @@ import { errorMessage, isError } from '../../base/platform/errors.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { StateWrite } from '../../base/platform/state-store.ts'
 import { POLICY, policyOf } from '../../base/protocol/access/policy.ts'
-import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster-map.ts'
-import { dateOf } from '../../base/protocol/dates.ts'
+import { successorCounter } from '../../base/protocol/backup/successor-counter.ts'
+import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster/map.ts'
+import { dateOf } from '../../base/protocol/history/dates.ts'
 import {
   type ClusterId,
   type GroupId,
@@ -16,7 +17,6 @@ import {
   partitionOfGroup,
   SYSTEM_GROUP
 } from '../../base/protocol/ids.ts'
-import { successorCounter } from '../../base/protocol/successor-counter.ts'
 import { verifyState } from '../integrity/state-verifier.ts'
 import {
   type Identity,

@@ -1,5 +1,5 @@
+import { isSealedEpoch, NEVER_SEALED } from '../../base/protocol/backup/seal.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import { isSealedEpoch, NEVER_SEALED } from '../../base/protocol/seal.ts'
 import type { StateMachine } from '../state/state-machine.ts'
 
 /**

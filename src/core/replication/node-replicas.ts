@@ -2,12 +2,16 @@ import { assert } from '../../base/platform/assert.ts'
 import type { Clock, TimeDeps } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { DiskFault } from '../../base/platform/disk.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { logOf, placementOf } from '../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { GroupId, LogId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import { groupName } from '../../base/protocol/ids.ts'
-import { logOf, placementOf } from '../../base/protocol/log-placement.ts'
-import type { ConfirmGroup, IndexQuery, IndexReply } from '../../base/protocol/node-messages.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
+import type {
+  ConfirmGroup,
+  IndexQuery,
+  IndexReply
+} from '../../base/protocol/links/node-messages.ts'
 import { ELECTION_MS } from '../../base/protocol/timing.ts'
 import type { Configuration, Entry, Message } from '../raft/types.ts'
 import type { LogState } from '../state/log-state.ts'

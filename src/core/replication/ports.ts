@@ -1,6 +1,6 @@
 import { BATCH_SIZES, Histogram, RecentSpans } from '../../base/platform/metrics.ts'
 import type { GroupId, LogId } from '../../base/protocol/ids.ts'
-import type { ConfirmGroup } from '../../base/protocol/node-messages.ts'
+import type { ConfirmGroup } from '../../base/protocol/links/node-messages.ts'
 import type { Entry, Message, Ready } from '../raft/types.ts'
 import type { AppliedEntry } from '../state/log-state.ts'
 import type { PendingRead } from './partition/apply-waits.ts'

@@ -4,19 +4,19 @@ import {
   encodeCommand,
   isDecisionType,
   type Operation
-} from '../../base/protocol/command.ts'
-import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
-import type { NodeId } from '../../base/protocol/ids.ts'
-import type { Reply } from '../../base/protocol/request.ts'
-import { RESULT, type Result } from '../../base/protocol/result.ts'
-import { SCAN_REQUEST, type ScanRequest } from '../../base/protocol/scan.ts'
-import { TICK_MS } from '../../base/protocol/timing.ts'
+} from '../../base/protocol/commands/command.ts'
+import { RESULT, type Result } from '../../base/protocol/commands/result.ts'
 import {
   needsTwoPhases,
   TRANSACTION_ID,
   type TransactionId,
   type TransactionOperation
-} from '../../base/protocol/transaction.ts'
+} from '../../base/protocol/commit/transaction.ts'
+import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
+import type { NodeId } from '../../base/protocol/ids.ts'
+import type { Reply } from '../../base/protocol/links/request.ts'
+import { SCAN_REQUEST, type ScanRequest } from '../../base/protocol/reads/scan.ts'
+import { TICK_MS } from '../../base/protocol/timing.ts'
 import type { HistoryRate } from '../auth/history-rate.ts'
 import type { FinalResult, StateMachine } from '../state/state-machine.ts'
 

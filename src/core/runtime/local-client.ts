@@ -1,9 +1,9 @@
 import type { Clock, Timers } from '../../base/platform/clock.ts'
 import type { Random } from '../../base/platform/random.ts'
-import type { ClusterView } from '../../base/protocol/cluster-view.ts'
-import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
-import { encodeHello, type Hello } from '../../base/protocol/handshake.ts'
-import type { Reply, Request } from '../../base/protocol/request.ts'
+import type { ClusterView } from '../../base/protocol/cluster/view.ts'
+import { decodeFrame, FRAME } from '../../base/protocol/links/frame.ts'
+import { encodeHello, type Hello } from '../../base/protocol/links/handshake.ts'
+import type { Reply, Request } from '../../base/protocol/links/request.ts'
 import {
   DRAINED_BYTES,
   type Link,

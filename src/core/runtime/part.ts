@@ -1,7 +1,7 @@
 import { assert } from '../../base/platform/assert.ts'
-import { FRAME, type Frame } from '../../base/protocol/frame.ts'
-import type { Hello } from '../../base/protocol/handshake.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
+import { FRAME, type Frame } from '../../base/protocol/links/frame.ts'
+import type { Hello } from '../../base/protocol/links/handshake.ts'
 
 /** Throws Malformed, which closes the link. */
 export type FrameHandler = (peer: NodeId, frame: Frame) => void

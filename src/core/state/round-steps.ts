@@ -1,16 +1,16 @@
 import { assert } from '../../base/platform/assert.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
-import type { Command } from '../../base/protocol/command.ts'
-import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
-import type { AbortReason, Ballot, Result, Vote } from '../../base/protocol/result.ts'
+import type { Command } from '../../base/protocol/commands/command.ts'
+import type { AbortReason, Ballot, Result, Vote } from '../../base/protocol/commands/result.ts'
 import {
   type Chain,
   type DecidedMember,
   type RoundStep,
   type RoundStepOf,
   resultOf
-} from '../../base/protocol/round-steps.ts'
-import type { TransactionId } from '../../base/protocol/transaction.ts'
+} from '../../base/protocol/commit/round-steps.ts'
+import type { TransactionId } from '../../base/protocol/commit/transaction.ts'
+import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { NOT_A_PARTITION } from './commands/misplaced-commands.ts'
 import { SKIPPED } from './one-entry-commit.ts'
 import {

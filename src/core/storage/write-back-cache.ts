@@ -7,9 +7,9 @@ import {
   type StateStore,
   type StateWrite
 } from '../../base/platform/state-store.ts'
-import { PROTOCOL_VERSION } from '../../base/protocol/handshake.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
+import { PROTOCOL_VERSION } from '../../base/protocol/links/handshake.ts'
 import type { Quarantine } from '../state/rows/quarantine.ts'
 import type { Table, UsedRow } from '../state/rows/rows.ts'
 import { FlushedRows } from './cache/flushed-rows.ts'

@@ -1,21 +1,21 @@
 import type { Cancel, Timers } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Random } from '../../base/platform/random.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import type { Command } from '../../base/protocol/command.ts'
-import type { LogId } from '../../base/protocol/ids.ts'
-import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
-import { changingLogs, logOf } from '../../base/protocol/log-placement.ts'
-import type { AbortReason } from '../../base/protocol/result.ts'
-import { ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/round.ts'
-import { resultOf } from '../../base/protocol/round-steps.ts'
-import { LOCAL_COMMIT_MS } from '../../base/protocol/timing.ts'
+import { changingLogs, logOf } from '../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
+import type { Command } from '../../base/protocol/commands/command.ts'
+import type { AbortReason } from '../../base/protocol/commands/result.ts'
+import { ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/commit/round.ts'
+import { resultOf } from '../../base/protocol/commit/round-steps.ts'
 import {
   isRangeCheck,
   needsTwoPhases,
   type Part,
   type TransactionId
-} from '../../base/protocol/transaction.ts'
+} from '../../base/protocol/commit/transaction.ts'
+import type { LogId } from '../../base/protocol/ids.ts'
+import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
+import { LOCAL_COMMIT_MS } from '../../base/protocol/timing.ts'
 import type { Transact } from '../replication/replies.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
 import { PredecessorWaits } from './predecessor-waits.ts'

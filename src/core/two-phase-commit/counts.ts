@@ -1,6 +1,6 @@
 import { Histogram } from '../../base/platform/metrics.ts'
-import type { Result } from '../../base/protocol/result.ts'
-import { ABORT_REASONS, abortCodeOf } from '../../base/protocol/result.ts'
+import type { Result } from '../../base/protocol/commands/result.ts'
+import { ABORT_REASONS, abortCodeOf } from '../../base/protocol/commands/result.ts'
 import { decisionOf } from './steps.ts'
 
 /** Counters since the node started. */

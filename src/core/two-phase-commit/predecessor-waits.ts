@@ -1,6 +1,6 @@
 import { probe } from '../../base/platform/code-probe.ts'
-import type { Command } from '../../base/protocol/command.ts'
-import type { TransactionId } from '../../base/protocol/transaction.ts'
+import type { Command } from '../../base/protocol/commands/command.ts'
+import type { TransactionId } from '../../base/protocol/commit/transaction.ts'
 import { runUnlessDamaged } from '../state/rows/damage.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
 

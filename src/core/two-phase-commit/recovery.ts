@@ -5,11 +5,11 @@ import {
   encodeCommand,
   type Operation,
   operationTypeOf
-} from '../../base/protocol/command.ts'
+} from '../../base/protocol/commands/command.ts'
+import type { Vote } from '../../base/protocol/commands/result.ts'
+import { roundOf } from '../../base/protocol/commit/round.ts'
+import type { AnchoredTransaction, TransactionId } from '../../base/protocol/commit/transaction.ts'
 import type { GroupId, LogId } from '../../base/protocol/ids.ts'
-import type { Vote } from '../../base/protocol/result.ts'
-import { roundOf } from '../../base/protocol/round.ts'
-import type { AnchoredTransaction, TransactionId } from '../../base/protocol/transaction.ts'
 import { commandsByGroup, decodeBody, encodeBody } from '../state/log/log-entry.ts'
 import { CommitEvidence, commitOf, recordsEndedBy } from '../state/retired/commit-evidence.ts'
 import { transactionName } from '../state/rows/row-keys.ts'

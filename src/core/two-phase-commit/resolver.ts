@@ -1,7 +1,7 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import { Rounds } from '../../base/platform/rounds.ts'
+import type { AnchoredTransaction, TransactionRef } from '../../base/protocol/commit/transaction.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import type { AnchoredTransaction, TransactionRef } from '../../base/protocol/transaction.ts'
 import { transactionName } from '../state/rows/row-keys.ts'
 import { decisionCommand, decisionOf, type OutcomeCallback, type StepSender } from './steps.ts'
 

@@ -1,7 +1,7 @@
 import type { Random } from '../../base/platform/random.ts'
+import { ROUND_SEQS } from '../../base/protocol/commit/round.ts'
+import type { TransactionId } from '../../base/protocol/commit/transaction.ts'
 import { hex, SESSION_BYTES } from '../../base/protocol/ids.ts'
-import { ROUND_SEQS } from '../../base/protocol/round.ts'
-import type { TransactionId } from '../../base/protocol/transaction.ts'
 
 /** Each takes a place in the session table of every partition that it reaches. */
 const SESSIONS_MAX = 4

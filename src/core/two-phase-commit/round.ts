@@ -1,13 +1,31 @@
 import { assert } from '../../base/platform/assert.ts'
 import type { Clock } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
-import { type Command, type Operation, operationBytes } from '../../base/protocol/command.ts'
+import {
+  type Command,
+  type Operation,
+  operationBytes
+} from '../../base/protocol/commands/command.ts'
+import {
+  type AbortReason,
+  type Ballot,
+  isYes,
+  type Vote
+} from '../../base/protocol/commands/result.ts'
+import { ROUND_SEQS } from '../../base/protocol/commit/round.ts'
+import type {
+  Chain,
+  DecidedMember,
+  Member,
+  RoundStepOf
+} from '../../base/protocol/commit/round-steps.ts'
+import {
+  isRangeCheck,
+  type Part,
+  type TransactionId
+} from '../../base/protocol/commit/transaction.ts'
 import type { GroupId, LogId } from '../../base/protocol/ids.ts'
 import { transferMsMax } from '../../base/protocol/limits.ts'
-import { type AbortReason, type Ballot, isYes, type Vote } from '../../base/protocol/result.ts'
-import { ROUND_SEQS } from '../../base/protocol/round.ts'
-import type { Chain, DecidedMember, Member, RoundStepOf } from '../../base/protocol/round-steps.ts'
-import { isRangeCheck, type Part, type TransactionId } from '../../base/protocol/transaction.ts'
 import type { TransactionCounts } from './counts.ts'
 import type { RecordFinisher } from './record-finisher.ts'
 import type { RoundId } from './round-ids.ts'

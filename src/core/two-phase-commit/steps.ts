@@ -4,12 +4,12 @@ import {
   type DecisionType,
   encodeCommand,
   type Operation
-} from '../../base/protocol/command.ts'
+} from '../../base/protocol/commands/command.ts'
+import { type AbortReason, RESULT, type Result } from '../../base/protocol/commands/result.ts'
+import type { RangeCheck } from '../../base/protocol/commit/range-check.ts'
+import type { TransactionId } from '../../base/protocol/commit/transaction.ts'
 import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import type { RangeCheck } from '../../base/protocol/range-check.ts'
-import { type AbortReason, RESULT, type Result } from '../../base/protocol/result.ts'
-import type { TransactionId } from '../../base/protocol/transaction.ts'
 import type { Replica } from '../replication/replica.ts'
 import { ok, type ReplyContent, type Responder, rejected, unknown } from '../replication/replies.ts'
 

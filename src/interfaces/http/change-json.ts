@@ -1,5 +1,5 @@
 import { Buffer } from 'node:buffer'
-import type { WatchedChange } from '../../base/protocol/watch.ts'
+import type { WatchedChange } from '../../base/protocol/reads/watch.ts'
 import { jsonBytes } from './json-bytes.ts'
 
 /** A change of a key, as HTTP and the command line print it. */

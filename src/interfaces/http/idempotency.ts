@@ -1,11 +1,11 @@
 import { createHash } from 'node:crypto'
 import type { Cancel, Clock } from '../../base/platform/clock.ts'
 import { ByteWriter, concatBytes, utf8 } from '../../base/protocol/bytes.ts'
+import type { IdempotentRequest } from '../../base/protocol/commands/idempotency.ts'
+import { type Check, writeCheck } from '../../base/protocol/commit/transaction.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
-import type { IdempotentRequest } from '../../base/protocol/idempotency.ts'
-import { type DataOperation, encodeOperation } from '../../base/protocol/key-operation.ts'
+import { type DataOperation, encodeOperation } from '../../base/protocol/keys/operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../base/protocol/limits.ts'
-import { type Check, writeCheck } from '../../base/protocol/transaction.ts'
 import { notRunFailure } from '../../client/operations/transactions/transaction.ts'
 import type {
   TransactionOutcome,

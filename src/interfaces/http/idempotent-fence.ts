@@ -1,5 +1,5 @@
 import type { Cancel } from '../../base/platform/clock.ts'
-import type { KeyResult } from '../../base/protocol/result.ts'
+import type { KeyResult } from '../../base/protocol/commands/result.ts'
 import {
   asPlainWrite,
   type FencedChange,

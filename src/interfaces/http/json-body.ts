@@ -1,5 +1,5 @@
 import { Compile, type XStatic } from 'typebox/schema'
-import { findJsonError } from '../../base/protocol/json-syntax.ts'
+import { findJsonError } from '../../base/protocol/encoding/json-syntax.ts'
 import { BadRequest, quote } from './bad-request.ts'
 
 /** Limits every JSON body except that of a transaction. */

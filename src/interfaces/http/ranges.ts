@@ -1,6 +1,6 @@
 import { compareBytes, concatBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
-import type { KeySpan } from '../../base/protocol/scan.ts'
+import type { KeySpan } from '../../base/protocol/reads/scan.ts'
 import { type KeyRange, resolveRange } from '../../client/calls/arguments.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 import { type Encoding, readBase64url } from './url-keys.ts'

@@ -1,7 +1,7 @@
 import type { RequestListener } from 'node:http'
 import type { Logger } from '../../base/platform/logger.ts'
 import { failure } from '../../base/protocol/errors.ts'
-import { SOCKET_PATH } from '../../base/protocol/socket-login.ts'
+import { SOCKET_PATH } from '../../base/protocol/links/socket-login.ts'
 import type { Backend } from '../backend/backend.ts'
 import type { HttpAccess } from './access/http-access.ts'
 import { API, type EndpointName } from './api/table.ts'

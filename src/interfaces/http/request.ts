@@ -1,5 +1,5 @@
 import type { IncomingMessage } from 'node:http'
-import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import type { DataOperation } from '../../base/protocol/keys/operation.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
 import { SESSION_HEADERS } from './api/schemas.ts'
 import { API, type EndpointName } from './api/table.ts'

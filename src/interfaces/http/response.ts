@@ -1,6 +1,7 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { isError } from '../../base/platform/errors.ts'
 import type { Logger } from '../../base/platform/logger.ts'
+import { formatTransactionId, type TransactionRef } from '../../base/protocol/commit/transaction.ts'
 import {
   CODES,
   type Code,
@@ -9,8 +10,7 @@ import {
   isRetryable,
   type KeyMeshError
 } from '../../base/protocol/errors.ts'
-import { withoutUserData } from '../../base/protocol/redaction.ts'
-import { formatTransactionId, type TransactionRef } from '../../base/protocol/transaction.ts'
+import { withoutUserData } from '../../base/protocol/keys/redaction.ts'
 import type { Backend } from '../backend/backend.ts'
 import { BadRequest } from './bad-request.ts'
 import type { HttpReply } from './exchange.ts'

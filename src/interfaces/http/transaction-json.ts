@@ -1,6 +1,10 @@
-import { boundsProblem, type Increment, type PutExpiry } from '../../base/protocol/key-operation.ts'
-import type { Result } from '../../base/protocol/result.ts'
-import { formatTransactionId } from '../../base/protocol/transaction.ts'
+import type { Result } from '../../base/protocol/commands/result.ts'
+import { formatTransactionId } from '../../base/protocol/commit/transaction.ts'
+import {
+  boundsProblem,
+  type Increment,
+  type PutExpiry
+} from '../../base/protocol/keys/operation.ts'
 import type {
   Condition,
   GetResult,

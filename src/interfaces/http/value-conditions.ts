@@ -1,6 +1,6 @@
 import { isError } from '../../base/platform/errors.ts'
 import { utf8Text } from '../../base/protocol/bytes.ts'
-import type { ReadRecord } from '../../base/protocol/read.ts'
+import type { ReadRecord } from '../../base/protocol/reads/read.ts'
 import { isSameData } from '../../client/codecs/same-data.ts'
 
 // HTTP and the command line have no codec. Their conditions compare values as the client's default

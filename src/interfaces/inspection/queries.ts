@@ -10,7 +10,7 @@ import type {
   OpenTransaction
 } from '../../base/protocol/inspection/api.ts'
 import type { Attributed, Cause } from '../../base/protocol/inspection/causes.ts'
-import type { QueueReport } from '../../base/protocol/queue.ts'
+import type { QueueReport } from '../../base/protocol/queue/jobs.ts'
 import type { RecordedEvent } from '../../core/server/recording/events.ts'
 import type { SlowRecord } from '../../core/server/recording/requests.ts'
 import type { Counts, HourReport } from '../../core/server/recording/traffic.ts'

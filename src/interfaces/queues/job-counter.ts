@@ -1,4 +1,4 @@
-import { JOB_KEYS } from '../../base/protocol/queue.ts'
+import { JOB_KEYS } from '../../base/protocol/queue/jobs.ts'
 import { dueTimeOf } from '../../layers/queue/job-id.ts'
 
 // Keys are `keyText`.

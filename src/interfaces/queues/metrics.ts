@@ -1,6 +1,6 @@
 import { gauge, labelled, type Metric } from '../../base/platform/metrics.ts'
 import type { ListedQueue } from '../../base/protocol/inspection/api.ts'
-import type { QueueReport } from '../../base/protocol/queue.ts'
+import type { QueueReport } from '../../base/protocol/queue/jobs.ts'
 
 /** Applications choose the names of queues, so the number of series needs a limit. */
 export const MEASURED_QUEUES_MAX = 500

@@ -1,5 +1,4 @@
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import type { GroupId } from '../../base/protocol/ids.ts'
 import {
   bytes,
   converted,
@@ -7,9 +6,10 @@ import {
   layout,
   list,
   varint
-} from '../../base/protocol/layout/layout.ts'
-import { struct } from '../../base/protocol/layout/struct.ts'
-import type { QueueReport } from '../../base/protocol/queue.ts'
+} from '../../base/protocol/encoding/layout.ts'
+import { struct } from '../../base/protocol/encoding/struct.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import type { QueueReport } from '../../base/protocol/queue/jobs.ts'
 
 /** The names of this many queues fit into a frame. */
 export const REPORTED_QUEUES_MAX = 1_000

@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers'
 import { Qlobber } from 'qlobber'
 import { errorCode } from '../../base/platform/errors.ts'
-import { shareClasses } from '../../base/protocol/copies.ts'
+import { shareClasses } from '../../base/platform/package-copies.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import type { KeyMesh } from '../../client/api/api.ts'

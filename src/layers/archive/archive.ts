@@ -1,5 +1,5 @@
+import { type Stamp, stampAt, timeOfStamp } from '../../base/protocol/history/stamp.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
-import { type Stamp, stampAt, timeOfStamp } from '../../base/protocol/stamp.ts'
 import type { ArchiveLink, BackupHeader } from '../backup-files/file-format.ts'
 import {
   BackupReader,

@@ -1,5 +1,5 @@
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
 import { InvalidBackup, orDamage } from '../backup-files/file-reader.ts'
 import { mapConcurrently } from '../files/window.ts'
 import { type Archive, type ArchiveFile, checkFull, type Folder, ORIGIN } from './archive.ts'

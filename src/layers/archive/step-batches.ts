@@ -1,4 +1,4 @@
-import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { Cluster } from '../moments/cluster.ts'
 import { checkedSteps, hasChanges, type Seen, seenAfter } from '../moments/rollback.ts'
 import type { StepQuery } from '../moments/step-reader.ts'

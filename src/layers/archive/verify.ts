@@ -1,4 +1,4 @@
-import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { InvalidBackup, orDamage } from '../backup-files/file-reader.ts'
 import { chainOf, checkFile, type Listing } from './chain.ts'
 

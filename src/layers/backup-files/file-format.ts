@@ -2,7 +2,6 @@ import { deflateRawSync } from 'node:zlib'
 import { crc32 } from '../../base/platform/crc32.ts'
 import { type BackupRecord, RECORD } from '../../base/protocol/backup/records.ts'
 import { ByteWriter, concatBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { type ClusterId, HEX_ID } from '../../base/protocol/ids.ts'
 import {
   bytes,
   checked,
@@ -15,8 +14,9 @@ import {
   u8,
   type ValueOf,
   varint
-} from '../../base/protocol/layout/layout.ts'
-import { optional, type Part, struct } from '../../base/protocol/layout/struct.ts'
+} from '../../base/protocol/encoding/layout.ts'
+import { optional, type Part, struct } from '../../base/protocol/encoding/struct.ts'
+import { type ClusterId, HEX_ID } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type { Batches } from '../moments/merge.ts'
 import { SCOPE_KINDS, type Scope } from './scope.ts'

@@ -1,5 +1,5 @@
 import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import { MARKER } from '../../client/keys/claim-prefix.ts'
 import type { MomentEntry, MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { chunkKeys, type Extent, parseRecord } from '../files/layout.ts'

@@ -1,6 +1,6 @@
 import type { BackupRecord, Content } from '../../base/protocol/backup/records.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
-import { clockOffsetOf } from '../../base/protocol/dates.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
+import { clockOffsetOf } from '../../base/protocol/history/dates.ts'
 import type { BackupHeader } from '../backup-files/file-format.ts'
 import type { RestoreSource } from '../loading/restore-source.ts'
 import { shiftedContent } from '../moments/contents.ts'

@@ -1,6 +1,6 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { ClusterId, GroupId } from '../../base/protocol/ids.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
 
 const FORMAT = 1
 

@@ -1,5 +1,5 @@
 import { concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
-import { keyAfter } from '../../base/protocol/scan.ts'
+import { keyAfter } from '../../base/protocol/reads/scan.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import type { Endpoint } from './endpoint.ts'

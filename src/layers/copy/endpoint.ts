@@ -1,4 +1,5 @@
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import { isSealedEpoch } from '../../base/protocol/backup/seal.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import {
   type Code,
   errorOf,
@@ -6,12 +7,11 @@ import {
   failure,
   KeyMeshError
 } from '../../base/protocol/errors.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { TIMEOUT_MS_MAX } from '../../base/protocol/limits.ts'
-import type { ReadRecord } from '../../base/protocol/read.ts'
-import { prefixedSpan, type ScanEntry, spanOfPrefix } from '../../base/protocol/scan.ts'
-import { isSealedEpoch } from '../../base/protocol/seal.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
+import type { ReadRecord } from '../../base/protocol/reads/read.ts'
+import { prefixedSpan, type ScanEntry, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import { groupsOf } from '../../client/calls/arguments.ts'
 import type { ClientInternals } from '../../client/calls/internals.ts'
 import { toPromise } from '../../client/calls/promises.ts'

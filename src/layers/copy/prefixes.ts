@@ -1,5 +1,5 @@
+import { CURSORS } from '../../base/protocol/backup/copy-target.ts'
 import { startsWith, utf8 } from '../../base/protocol/bytes.ts'
-import { CURSORS } from '../../base/protocol/copy-target.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { PREFIX_LENGTH_MAX } from '../../client/keys/claim-prefix.ts'
 

@@ -2,7 +2,7 @@ import {
   COPY_TARGETS_SINCE,
   type CopyTargetStep,
   cursorKeyOf
-} from '../../base/protocol/copy-target.ts'
+} from '../../base/protocol/backup/copy-target.ts'
 import { failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { call, FIRST_GROUP, inAllGroups } from '../moments/cluster.ts'

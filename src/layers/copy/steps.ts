@@ -1,9 +1,9 @@
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
-import { partitionOf } from '../../base/protocol/partitioning.ts'
-import { spanOfPrefix } from '../../base/protocol/scan.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
-import type { WatchedChange } from '../../base/protocol/watch.ts'
+import { partitionOf } from '../../base/protocol/keys/partitioning.ts'
+import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
+import type { WatchedChange } from '../../base/protocol/reads/watch.ts'
 import {
   ChangeFeed,
   type FeedItem,

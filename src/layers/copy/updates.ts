@@ -1,7 +1,7 @@
-import type { Attributes } from '../../base/protocol/attributes.ts'
 import { concatBytes } from '../../base/protocol/bytes.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
-import type { DataOperation } from '../../base/protocol/key-operation.ts'
+import type { Attributes } from '../../base/protocol/keys/attributes.ts'
+import type { DataOperation } from '../../base/protocol/keys/operation.ts'
 import {
   KEY_BYTES_MAX,
   TRANSACTION_BYTES_MAX,

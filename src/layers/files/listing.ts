@@ -1,5 +1,5 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import { keyAfter, spanOfPrefix } from '../../base/protocol/scan.ts'
+import { keyAfter, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { FileInfo, FolderEntry } from './api.ts'
 import { FILES, type FileRecord, fileKey } from './layout.ts'
 import { scanFolders } from './scan-folders.ts'

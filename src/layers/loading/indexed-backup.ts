@@ -2,8 +2,8 @@ import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import { LruMap } from '../../base/platform/lru-map.ts'
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { compareBytes, equalBytes } from '../../base/protocol/bytes.ts'
-import { type KeySpan, spanOfPrefix } from '../../base/protocol/scan.ts'
-import { isWithin } from '../../base/protocol/watch.ts'
+import { type KeySpan, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
+import { isWithin } from '../../base/protocol/reads/watch.ts'
 import {
   BackupReader,
   type BlockPosition,

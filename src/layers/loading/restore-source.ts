@@ -1,6 +1,6 @@
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import type { KeySpan } from '../../base/protocol/scan.ts'
+import type { KeySpan } from '../../base/protocol/reads/scan.ts'
 import { MARKER } from '../../client/keys/claim-prefix.ts'
 import type { Batches } from '../moments/merge.ts'
 

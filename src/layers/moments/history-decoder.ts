@@ -8,13 +8,13 @@ import {
   type RecordedKey,
   type RecordedPage,
   readChanges
-} from '../../base/protocol/history-block.ts'
+} from '../../base/protocol/history/block.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { type GroupId, hex } from '../../base/protocol/ids.ts'
-import { decodeRecord, type KeyRecord } from '../../base/protocol/key-record.ts'
+import { decodeRecord, type KeyRecord } from '../../base/protocol/keys/record.ts'
+import { bytesOfChange, type WatchedChange } from '../../base/protocol/reads/watch.ts'
 import { type Section, sectionOfKey } from '../../base/protocol/redis/databases.ts'
 import type { PageChange, PageSet } from '../../base/protocol/redis/pages.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
-import { bytesOfChange, type WatchedChange } from '../../base/protocol/watch.ts'
 import type { BlockDecoder } from '../../client/operations/changes/change-merger.ts'
 import { kindOf } from './record-kinds.ts'
 

@@ -1,6 +1,10 @@
+import { isSealedEpoch, type StoredSeal } from '../../base/protocol/backup/seal.ts'
+import {
+  decodeCursor,
+  isAuthentic,
+  type StandbyCursor
+} from '../../base/protocol/backup/standby.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import { isSealedEpoch, type StoredSeal } from '../../base/protocol/seal.ts'
-import { decodeCursor, isAuthentic, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { unexpectedReply } from '../../client/calls/promises.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import { type Caller, call, FIRST_GROUP } from './cluster.ts'

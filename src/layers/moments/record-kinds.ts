@@ -1,5 +1,5 @@
+import { CURSOR_KEY } from '../../base/protocol/backup/standby.ts'
 import { equalBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
-import { CURSOR_KEY } from '../../base/protocol/standby.ts'
 import { MESSAGE_COUNTERS } from '../../client/redis/key-layout.ts'
 import { SETTINGS_KEY } from '../../client/redis/settings.ts'
 

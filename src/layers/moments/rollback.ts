@@ -1,6 +1,6 @@
 import { failure, KeyMeshError } from '../../base/protocol/errors.ts'
-import { momentAt } from '../../base/protocol/moment.ts'
-import { type Stamp, timeOfStamp } from '../../base/protocol/stamp.ts'
+import { momentAt } from '../../base/protocol/history/moment.ts'
+import { type Stamp, timeOfStamp } from '../../base/protocol/history/stamp.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { type Cluster, recordedPresentOf } from './cluster.ts'
 import { highestCounter } from './seals.ts'

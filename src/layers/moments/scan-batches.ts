@@ -1,6 +1,6 @@
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
 import { failure } from '../../base/protocol/errors.ts'
-import type { ScanEntry } from '../../base/protocol/scan.ts'
+import type { ScanEntry } from '../../base/protocol/reads/scan.ts'
 import { toPromise } from '../../client/calls/promises.ts'
 import type { ScanBatch, ScanStream } from '../../client/operations/scans/scan.ts'
 import { type Batches, mapBatches } from './merge.ts'

@@ -1,14 +1,14 @@
-import { equalBytes } from '../../base/protocol/bytes.ts'
-import { errorOf, failure } from '../../base/protocol/errors.ts'
-import type { GroupId } from '../../base/protocol/ids.ts'
-import { isSealedEpoch, type Seal } from '../../base/protocol/seal.ts'
+import { isSealedEpoch, type Seal } from '../../base/protocol/backup/seal.ts'
 import {
   CURSOR_KEY,
   decodeCursor,
   GUARD,
   isAuthentic,
   type StandbyCursor
-} from '../../base/protocol/standby.ts'
+} from '../../base/protocol/backup/standby.ts'
+import { equalBytes } from '../../base/protocol/bytes.ts'
+import { errorOf, failure } from '../../base/protocol/errors.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
 import { type Cluster, call, FIRST_GROUP, inAllGroups, mapOf } from './cluster.ts'
 import { sealOf } from './read-seal.ts'
 

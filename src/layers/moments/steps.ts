@@ -1,4 +1,5 @@
 import type { Content } from '../../base/protocol/backup/records.ts'
+import type { SourceMoment } from '../../base/protocol/backup/standby.ts'
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import {
   PART_OPERATIONS_MAX,
@@ -7,7 +8,6 @@ import {
 } from '../../base/protocol/limits.ts'
 import type { Section } from '../../base/protocol/redis/databases.ts'
 import { NO_PAGES, type PageChange, pageChangesSize } from '../../base/protocol/redis/pages.ts'
-import type { SourceMoment } from '../../base/protocol/standby.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import type { Batches } from './merge.ts'
 

@@ -1,6 +1,6 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import { losslessText } from '../../base/protocol/lossless-text.ts'
-import type { JOB_KEYS } from '../../base/protocol/queue.ts'
+import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
+import type { JOB_KEYS } from '../../base/protocol/queue/jobs.ts'
 import type { Check, Lock, Op, Tx } from '../../client/api/api.ts'
 import type { Entry } from '../../client/api/key-api.ts'
 import { refuseInTransaction } from '../../client/calls/enclosing.ts'

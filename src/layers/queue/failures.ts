@@ -1,5 +1,5 @@
 import { isError } from '../../base/platform/errors.ts'
-import { shareClasses } from '../../base/protocol/copies.ts'
+import { shareClasses } from '../../base/platform/package-copies.ts'
 import { describeValue } from '../../client/codecs/codecs.ts'
 
 const CAUSES_MAX = 8

@@ -1,6 +1,6 @@
 import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { losslessText } from '../../base/protocol/lossless-text.ts'
-import { JOB_KEYS } from '../../base/protocol/queue.ts'
+import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
+import { JOB_KEYS } from '../../base/protocol/queue/jobs.ts'
 import type { Check, Tx } from '../../client/api/api.ts'
 import type { Entry } from '../../client/api/key-api.ts'
 import { keyPart } from '../../client/calls/arguments.ts'

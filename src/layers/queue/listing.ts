@@ -1,5 +1,5 @@
 import { utf8Text } from '../../base/protocol/bytes.ts'
-import { JOB_KEYS } from '../../base/protocol/queue.ts'
+import { JOB_KEYS } from '../../base/protocol/queue/jobs.ts'
 import type { Entry } from '../../client/api/key-api.ts'
 import { checkNames } from '../../client/calls/arguments.ts'
 import type { DeadLetter, DeadLetterOptions, PendingJob } from './api.ts'

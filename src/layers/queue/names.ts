@@ -1,7 +1,7 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
-import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
+import { partitionOfPrefix } from '../../base/protocol/keys/partitioning.ts'
 import type { Runtime } from '../../client/api/api.ts'
 import { describeArgument } from '../../client/calls/arguments.ts'
 

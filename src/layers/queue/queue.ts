@@ -1,5 +1,5 @@
 import { invalid } from '../../base/protocol/errors.ts'
-import { JOB_KEYS } from '../../base/protocol/queue.ts'
+import { JOB_KEYS } from '../../base/protocol/queue/jobs.ts'
 import type { KeyMesh, ScanOptions, Tx } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { checkNames } from '../../client/calls/arguments.ts'

@@ -1,7 +1,7 @@
 import { formatRoundedDuration } from '../../base/platform/units.ts'
 import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { JOB_KEYS } from '../../base/protocol/queue.ts'
+import { JOB_KEYS } from '../../base/protocol/queue/jobs.ts'
 import type { Tx } from '../../client/api/api.ts'
 import { checkNames, checkSignal, describeArgument } from '../../client/calls/arguments.ts'
 import { hasCode, isTemporary } from '../../client/calls/promises.ts'

@@ -1,6 +1,6 @@
-import { canonicalInteger } from '../../base/protocol/attributes.ts'
 import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue.ts'
+import { canonicalInteger } from '../../base/protocol/keys/attributes.ts'
+import { JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue/jobs.ts'
 import type { Check, KeyMesh, Op } from '../../client/api/api.ts'
 import type { Codec, Entry } from '../../client/api/key-api.ts'
 import { checkNames } from '../../client/calls/arguments.ts'

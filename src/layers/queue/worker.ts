@@ -1,6 +1,6 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
-import { JOBS_MAX } from '../../base/protocol/queue.ts'
+import { JOBS_MAX } from '../../base/protocol/queue/jobs.ts'
 import type { Lock } from '../../client/api/api.ts'
 import { withCallers } from '../../client/calls/callers.ts'
 import { followsAbort, hasCode, isTemporary } from '../../client/calls/promises.ts'

@@ -1,4 +1,4 @@
-import { spanOfPrefix } from '../../base/protocol/scan.ts'
+import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import { settingOf } from '../../base/protocol/settings/values.ts'
 import { hasCode, toPromise } from '../../client/calls/promises.ts'
 import {

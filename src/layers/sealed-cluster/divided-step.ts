@@ -1,4 +1,4 @@
-import { partitionOf } from '../../base/protocol/partitioning.ts'
+import { partitionOf } from '../../base/protocol/keys/partitioning.ts'
 import { type Cluster, call, partitionsOf } from '../moments/cluster.ts'
 import type { StepWrite } from '../moments/steps.ts'
 import type { CopiedWrite } from './copied-writes.ts'

@@ -1,7 +1,7 @@
 import type { BackupStep } from '../../base/protocol/backup/operation.ts'
+import type { StandbyCursor } from '../../base/protocol/backup/standby.ts'
+import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import type { Stamp } from '../../base/protocol/stamp.ts'
-import type { StandbyCursor } from '../../base/protocol/standby.ts'
 import { unexpectedReply } from '../../client/calls/promises.ts'
 import type { Moment } from '../../client/operations/moments/cut.ts'
 import {

@@ -1,5 +1,10 @@
-import { isSealedEpoch, type Promotion } from '../../base/protocol/seal.ts'
-import { CURSOR_KEY, GUARD, isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
+import { isSealedEpoch, type Promotion } from '../../base/protocol/backup/seal.ts'
+import {
+  CURSOR_KEY,
+  GUARD,
+  isIncomplete,
+  type StandbyCursor
+} from '../../base/protocol/backup/standby.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { bytesClient } from '../moments/bytes-client.ts'
 import { type Cluster, infoOf, partitionsOf, refusal } from '../moments/cluster.ts'

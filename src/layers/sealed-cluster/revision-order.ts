@@ -1,5 +1,5 @@
+import { partitionOfPrefix } from '../../base/protocol/keys/partitioning.ts'
 import { NUMBERS_PER_CLUSTER } from '../../base/protocol/limits.ts'
-import { partitionOfPrefix } from '../../base/protocol/partitioning.ts'
 import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
 import type { StoredKey } from '../moments/moment-data.ts'
 

@@ -1,5 +1,5 @@
 import { type Policy, policyOf } from '../../base/protocol/access/policy.ts'
-import type { ClusterMap } from '../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
 import { policyCall } from '../../client/auth/administration.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'

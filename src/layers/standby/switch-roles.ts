@@ -1,9 +1,9 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
-import { dateOfMoment } from '../../base/protocol/dates.ts'
+import { isSealedEpoch } from '../../base/protocol/backup/seal.ts'
+import type { StandbyCursor } from '../../base/protocol/backup/standby.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { isSealedEpoch } from '../../base/protocol/seal.ts'
-import type { StandbyCursor } from '../../base/protocol/standby.ts'
+import { dateOfMoment } from '../../base/protocol/history/dates.ts'
 import { type Cluster, closeUpTo, infoOf, mapOf, presentOf, refusal } from '../moments/cluster.ts'
 import {
   type ClusterRole,

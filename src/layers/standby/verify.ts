@@ -1,5 +1,5 @@
+import { isIncomplete, type StandbyCursor } from '../../base/protocol/backup/standby.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
-import { isIncomplete, type StandbyCursor } from '../../base/protocol/standby.ts'
 import { hasCode } from '../../client/calls/promises.ts'
 import { type Cluster, fullMapOf, infoOf, refusal } from '../moments/cluster.ts'
 import { type MomentData, shiftedData, withData } from '../moments/moment-data.ts'

@@ -1,6 +1,6 @@
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import { ConflictError, errorOf, type KeyMeshError } from '../../base/protocol/errors.ts'
-import { keyAfter } from '../../base/protocol/scan.ts'
+import { keyAfter } from '../../base/protocol/reads/scan.ts'
 import type { CallOptions, Entry } from '../../client/api/key-api.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import type { Index } from './catalogue.ts'

@@ -1,5 +1,5 @@
-import { MANY_KEY_BYTES_MAX, MANY_READ_BYTES_MAX } from '../../base/protocol/get-many.ts'
-import type { ReadRecord } from '../../base/protocol/read.ts'
+import { MANY_KEY_BYTES_MAX, MANY_READ_BYTES_MAX } from '../../base/protocol/reads/get-many.ts'
+import type { ReadRecord } from '../../base/protocol/reads/read.ts'
 import type { CallOptions, Entry, Key } from '../../client/api/key-api.ts'
 import type { ClientInternals } from '../../client/calls/internals.ts'
 import { toPromise } from '../../client/calls/promises.ts'

@@ -1,5 +1,5 @@
+import { SHARDS_MAX } from '../../base/protocol/access/table-shards.ts'
 import { invalid } from '../../base/protocol/errors.ts'
-import { SHARDS_MAX } from '../../base/protocol/tables/shards.ts'
 import { checkFlag, checkInteger, checkNames } from '../../client/calls/arguments.ts'
 import type {
   Column,

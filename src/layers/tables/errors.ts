@@ -1,5 +1,5 @@
 import { isError } from '../../base/platform/errors.ts'
-import { shareClasses } from '../../base/protocol/copies.ts'
+import { shareClasses } from '../../base/platform/package-copies.ts'
 import { ConflictError, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import type { Issue } from './api.ts'
 

@@ -1,11 +1,11 @@
-import { invalid } from '../../base/protocol/errors.ts'
 import {
   type GrantedTable,
   grantedTags,
   metadataOf,
   prefixesOf,
   type RowGrant
-} from '../../base/protocol/tables/row-grants.ts'
+} from '../../base/protocol/access/row-grants.ts'
+import { invalid } from '../../base/protocol/errors.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
 import { MARKER } from '../../client/keys/claim-prefix.ts'
 import type { Grant } from './api.ts'

@@ -1,6 +1,6 @@
+import { shardOfValues } from '../../base/protocol/access/table-shards.ts'
 import { concatBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { errorOf, type Failure, failure, invalid } from '../../base/protocol/errors.ts'
-import { shardOfValues } from '../../base/protocol/tables/shards.ts'
 import { encodeTuple, encodeValue, ORDERED_TYPES, splitTuple } from '../../client/codecs/tuple.ts'
 import type { Descriptor, Index } from './catalogue.ts'
 import {

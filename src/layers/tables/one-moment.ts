@@ -1,6 +1,6 @@
 import { concatBytes } from '../../base/protocol/bytes.ts'
+import { SCANNED_KEYS_MAX } from '../../base/protocol/commit/range-check.ts'
 import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
-import { SCANNED_KEYS_MAX } from '../../base/protocol/range-check.ts'
 import type { Tx } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import type { Snapshot } from '../../client/api/snapshot-api.ts'

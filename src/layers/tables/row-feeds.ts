@@ -1,6 +1,6 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { compareBytes, concatBytes } from '../../base/protocol/bytes.ts'
-import { LONG_HOLD_MS, SHORT_HOLD_MS } from '../../base/protocol/watch.ts'
+import { LONG_HOLD_MS, SHORT_HOLD_MS } from '../../base/protocol/reads/watch.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'

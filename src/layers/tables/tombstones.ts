@@ -1,5 +1,5 @@
+import { chooseTags } from '../../base/protocol/access/table-shards.ts'
 import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { chooseTags } from '../../base/protocol/tables/shards.ts'
 import type { CallOptions, Codec, Entry } from '../../client/api/key-api.ts'
 import { json } from '../../client/codecs/codecs.ts'
 import { DESCRIPTOR_CODEC, type Descriptor, descriptorKey, type Store } from './catalogue.ts'

@@ -1,13 +1,13 @@
-import { toUint8Array, utf8, utf8Text } from '../../base/protocol/bytes.ts'
-import { invalid } from '../../base/protocol/errors.ts'
 import {
   encodeRowGrants,
   grantedTags,
   metadataOf,
   prefixesOf,
   type RowGrant
-} from '../../base/protocol/tables/row-grants.ts'
-import { tagsOf } from '../../base/protocol/tables/shards.ts'
+} from '../../base/protocol/access/row-grants.ts'
+import { tagsOf } from '../../base/protocol/access/table-shards.ts'
+import { toUint8Array, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { invalid } from '../../base/protocol/errors.ts'
 import { toBase64Url } from '../../client/auth/base64url.ts'
 import { VISITOR_TOKEN_LENGTH_MAX, type VisitorClaims } from '../../client/auth/visitor-token.ts'
 import { checkNames, keyPart } from '../../client/calls/arguments.ts'

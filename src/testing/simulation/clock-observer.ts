@@ -1,6 +1,6 @@
-import { decodeFrame, FRAME } from '../../base/protocol/frame.ts'
 import { decodeEnvelope } from '../../base/protocol/health/frames.ts'
-import { decodeClockReply } from '../../base/protocol/node-messages.ts'
+import { decodeFrame, FRAME } from '../../base/protocol/links/frame.ts'
+import { decodeClockReply } from '../../base/protocol/links/node-messages.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import type { Simulator } from './simulator.ts'
 

@@ -1,6 +1,6 @@
 import { DiskFault } from '../../base/platform/disk.ts'
 import type { Logger } from '../../base/platform/logger.ts'
-import type { ClusterSettings } from '../../base/protocol/cluster-map.ts'
+import type { ClusterSettings } from '../../base/protocol/cluster/map.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { readMap } from '../../core/mesh/identity/identity.ts'
 import type { Replica } from '../../core/replication/replica.ts'

@@ -1,6 +1,6 @@
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { CURSOR_KEY, type StandbyCursor } from '../../../src/base/protocol/standby.ts'
+import { CURSOR_KEY, type StandbyCursor } from '../../../src/base/protocol/backup/standby.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { fullMapOf } from '../../../src/layers/moments/cluster.ts'
 import { catchUp, startSite } from '../standby/site.ts'

@@ -12,7 +12,7 @@ import {
 import { type AddressInfo, createServer } from 'node:net'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
+import { PROTOCOL_VERSION } from '../../../src/base/protocol/links/handshake.ts'
 import { COMMANDS } from '../../../src/cli/commands.ts'
 import { scaled } from '../../scale.ts'
 import { type RunOptions, runCommand, spawnCommand } from '../../support/processes/command.ts'

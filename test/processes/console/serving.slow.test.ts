@@ -2,7 +2,7 @@ import { readdirSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
 import { expect, onTestFinished, test } from 'vitest'
 import { silentLogger } from '../../../src/base/platform/logger.ts'
-import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import { type Backend, STARTING_BACKEND } from '../../../src/interfaces/backend/backend.ts'
 import { startHttpServer } from '../../../src/interfaces/http/server.ts'
 

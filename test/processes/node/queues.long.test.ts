@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type { QueueReport } from '../../../src/base/protocol/queue.ts'
+import type { QueueReport } from '../../../src/base/protocol/queue/jobs.ts'
 import { text } from '../../../src/client/codecs/codecs.ts'
 import { connect } from '../../../src/client/connect.ts'
 import type { Queue } from '../../../src/layers/queue/api.ts'

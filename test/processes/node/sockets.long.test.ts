@@ -5,15 +5,15 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { type ClientOptions, WebSocket } from 'ws'
 import type { PolicyChange } from '../../../src/base/protocol/access/policy-change.ts'
 import { concatBytes, utf8 } from '../../../src/base/protocol/bytes.ts'
-import { FragmentJoiner } from '../../../src/base/protocol/fragments.ts'
-import { decodeFrame } from '../../../src/base/protocol/frame.ts'
-import { CLIENT_HELLO, encodeHello } from '../../../src/base/protocol/handshake.ts'
-import { decodeReply, encodeRequest } from '../../../src/base/protocol/request.ts'
+import { FragmentJoiner } from '../../../src/base/protocol/links/fragments.ts'
+import { decodeFrame } from '../../../src/base/protocol/links/frame.ts'
+import { CLIENT_HELLO, encodeHello } from '../../../src/base/protocol/links/handshake.ts'
+import { decodeReply, encodeRequest } from '../../../src/base/protocol/links/request.ts'
 import {
   decodeVerdict,
   SOCKET_LOGIN,
   SOCKET_PATH
-} from '../../../src/base/protocol/socket-login.ts'
+} from '../../../src/base/protocol/links/socket-login.ts'
 import { changePolicy, policyCall } from '../../../src/client/auth/administration.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
 import { connect, openClient } from '../../../src/client/connect.ts'

@@ -2,7 +2,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { openLink } from '../../../bench/standby/link.ts'
-import { CURSOR_KEY } from '../../../src/base/protocol/standby.ts'
+import { CURSOR_KEY } from '../../../src/base/protocol/backup/standby.ts'
 import { Command, catchUp, type Site, startSite } from './site.ts'
 
 const TIMEOUT = { timeout: 300_000 }

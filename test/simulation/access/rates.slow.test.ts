@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import { ownerRole } from '../../support/server/users.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 

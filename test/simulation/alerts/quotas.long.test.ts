@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { DIGEST_BYTES } from '../../../src/base/protocol/idempotency.ts'
+import { DIGEST_BYTES } from '../../../src/base/protocol/commands/idempotency.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../src/base/protocol/limits.ts'
 import { changePolicy } from '../../../src/client/auth/administration.ts'
 import { Session } from '../../../src/client/routing/calls/session.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { BARRIER_LEASE_MS } from '../../../src/base/protocol/barrier.ts'
+import { BARRIER_LEASE_MS } from '../../../src/base/protocol/backup/barrier.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'

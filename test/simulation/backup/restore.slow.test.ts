@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { BACKUP_LEASE_MS } from '../../../src/base/protocol/backup/operation.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import { ClusterCut } from '../../../src/client/operations/moments/cut.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'

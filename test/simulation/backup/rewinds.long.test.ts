@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import { ClusterCut, type CutOutcome } from '../../../src/client/operations/moments/cut.ts'
 import {
   type MomentOutcome,

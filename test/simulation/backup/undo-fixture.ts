@@ -1,5 +1,5 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import type { At } from '../../../src/client/operations/moments/moment-cursor.ts'

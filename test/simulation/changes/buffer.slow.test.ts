@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { WatchedChange } from '../../../src/base/protocol/watch.ts'
+import type { WatchedChange } from '../../../src/base/protocol/reads/watch.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { ChangeFeed, type FeedSpec } from '../../../src/client/operations/changes/change-feed.ts'

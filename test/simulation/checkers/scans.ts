@@ -1,4 +1,4 @@
-import type { KeySpan } from '../../../src/base/protocol/scan.ts'
+import type { KeySpan } from '../../../src/base/protocol/reads/scan.ts'
 
 /** Keys are strings with one code unit per byte. */
 export type PageEntry = readonly [key: string, revision: number]

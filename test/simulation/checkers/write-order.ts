@@ -1,6 +1,6 @@
 import { utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import type { KeyResult } from '../../../src/base/protocol/result.ts'
+import type { KeyResult } from '../../../src/base/protocol/commands/result.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 
 /** One write of a key. A write that certainly had no effect is left out. */
 export interface OrderedWrite {

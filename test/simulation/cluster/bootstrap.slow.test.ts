@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { encodeNodeRecord, type NodeRecord } from '../../../src/base/protocol/cluster-map.ts'
-import { CLIENT_HELLO, encodeHello } from '../../../src/base/protocol/handshake.ts'
+import { encodeNodeRecord, type NodeRecord } from '../../../src/base/protocol/cluster/map.ts'
+import { CLIENT_HELLO, encodeHello } from '../../../src/base/protocol/links/handshake.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
 import { addressOf, type SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -1,6 +1,6 @@
 import { assert, expect, test } from 'vitest'
 import { concatBytes } from '../../../src/base/protocol/bytes.ts'
-import { decodeFrame, FRAME } from '../../../src/base/protocol/frame.ts'
+import { decodeFrame, FRAME } from '../../../src/base/protocol/links/frame.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
 
 // Goal: the work of an idle node grows only with the number of its peers.

@@ -4,8 +4,8 @@ import {
   type ClusterMap,
   decodeClusterMap,
   encodeClusterMap
-} from '../../../src/base/protocol/cluster-map.ts'
-import type { OperatorChange } from '../../../src/base/protocol/cluster-operation.ts'
+} from '../../../src/base/protocol/cluster/map.ts'
+import type { OperatorChange } from '../../../src/base/protocol/cluster/operation.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { computePlan } from '../../../src/core/placement/status/preview.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'

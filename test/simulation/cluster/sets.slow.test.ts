@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
-import { decodeClusterView } from '../../../src/base/protocol/cluster-view.ts'
+import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
+import { decodeClusterView } from '../../../src/base/protocol/cluster/view.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { countCopies, type Layout } from '../../../src/core/placement/consistent-hashing/layout.ts'

@@ -1,10 +1,14 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand } from '../../../src/base/protocol/command.ts'
-import { decodeFrame } from '../../../src/base/protocol/frame.ts'
-import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../src/base/protocol/handshake.ts'
+import { encodeCommand } from '../../../src/base/protocol/commands/command.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import { encodeRequest, type Request } from '../../../src/base/protocol/request.ts'
+import { decodeFrame } from '../../../src/base/protocol/links/frame.ts'
+import {
+  CLIENT_HELLO,
+  decodeHello,
+  encodeHello
+} from '../../../src/base/protocol/links/handshake.ts'
+import { encodeRequest, type Request } from '../../../src/base/protocol/links/request.ts'
 import {
   changeCluster,
   type PlacementStatusOutcome

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { toPromise } from '../../../src/client/calls/promises.ts'

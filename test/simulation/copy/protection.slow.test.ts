@@ -1,6 +1,9 @@
 import { expect, test } from 'vitest'
+import {
+  COPIER_BARRIER,
+  COPY_TARGETS_SINCE
+} from '../../../src/base/protocol/backup/copy-target.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { COPIER_BARRIER, COPY_TARGETS_SINCE } from '../../../src/base/protocol/copy-target.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { hasCode } from '../../../src/client/calls/promises.ts'
 import { copy, endCopy } from '../../../src/layers/copy/index.ts'

@@ -1,4 +1,4 @@
-import type { OperatorChange } from '../../../src/base/protocol/cluster-operation.ts'
+import type { OperatorChange } from '../../../src/base/protocol/cluster/operation.ts'
 import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { toPromise } from '../../../src/client/calls/promises.ts'

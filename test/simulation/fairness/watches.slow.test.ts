@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import type { WatchContext } from '../../../src/client/operations/watches/watch-context.ts'
 import { Watcher } from '../../../src/client/operations/watches/watcher.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'

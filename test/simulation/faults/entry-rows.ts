@@ -1,7 +1,11 @@
-import { type Command, decodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
+import {
+  type Command,
+  decodeCommand,
+  type Operation
+} from '../../../src/base/protocol/commands/command.ts'
+import { partsOf } from '../../../src/base/protocol/commands/operations.ts'
+import { keysOfWork, type Work } from '../../../src/base/protocol/commit/transaction.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
-import { partsOf } from '../../../src/base/protocol/operations.ts'
-import { keysOfWork, type Work } from '../../../src/base/protocol/transaction.ts'
 import type { Entry } from '../../../src/core/raft/types.ts'
 import type { LogPort } from '../../../src/core/replication/partition/replica-port.ts'
 import { commandsByGroup } from '../../../src/core/state/log/log-entry.ts'

@@ -1,9 +1,9 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import type { OperatorChange } from '../../../src/base/protocol/cluster-operation.ts'
-import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
+import type { OperatorChange } from '../../../src/base/protocol/cluster/operation.ts'
+import { stampAt } from '../../../src/base/protocol/history/stamp.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { PROTOCOL_VERSION } from '../../../src/base/protocol/links/handshake.ts'
 import { settingOf } from '../../../src/base/protocol/settings/values.ts'
-import { stampAt } from '../../../src/base/protocol/stamp.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import type {

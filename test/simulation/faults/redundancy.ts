@@ -1,4 +1,4 @@
-import type { ClusterMap, NodeRecord } from '../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap, NodeRecord } from '../../../src/base/protocol/cluster/map.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { candidateNodes } from '../../../src/core/state/cluster-map/cluster.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
+import { PROTOCOL_VERSION } from '../../../src/base/protocol/links/handshake.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Upgrades } from './upgrades.ts'

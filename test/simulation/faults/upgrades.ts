@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { PROTOCOL_VERSION } from '../../../src/base/protocol/links/handshake.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'

@@ -1,6 +1,6 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import { DATE_TOLERANCE_MS } from '../../../src/base/protocol/dates.ts'
-import { timeOfMoment } from '../../../src/base/protocol/moment.ts'
+import { DATE_TOLERANCE_MS } from '../../../src/base/protocol/history/dates.ts'
+import { timeOfMoment } from '../../../src/base/protocol/history/moment.ts'
 import {
   type MomentOutcome,
   resolveMoment

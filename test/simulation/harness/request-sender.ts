@@ -1,6 +1,6 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
-import type { Request } from '../../../src/base/protocol/request.ts'
+import { encodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
+import type { Request } from '../../../src/base/protocol/links/request.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'

@@ -1,5 +1,5 @@
 import { recordProbes } from '../../../src/base/platform/code-probe.ts'
-import { loadHash } from '../../../src/base/protocol/partitioning.ts'
+import { loadHash } from '../../../src/base/protocol/keys/partitioning.ts'
 import { runSeed, type SeedChoices, type SeedReport } from './seed.ts'
 
 export interface SeedAnswer {

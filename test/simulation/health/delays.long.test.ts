@@ -4,7 +4,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type {
   OperatorChange,
   PlacementStatus
-} from '../../../src/base/protocol/cluster-operation.ts'
+} from '../../../src/base/protocol/cluster/operation.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { NewSettings } from '../../../src/base/protocol/settings/table.ts'
 import { endsWait, isPlacementSettled, MoveProgress } from '../../../src/cli/cluster/change.ts'

@@ -1,5 +1,5 @@
 import { expect } from 'vitest'
-import type { ClusterView } from '../../../src/base/protocol/cluster-view.ts'
+import type { ClusterView } from '../../../src/base/protocol/cluster/view.ts'
 import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
 import {
   type PollOutcome,

@@ -1,8 +1,12 @@
 import { expect, test } from 'vitest'
+import { barrierOfSeal } from '../../../src/base/protocol/backup/seal.ts'
+import {
+  CURSOR_KEY,
+  encodeCursor,
+  type StandbyCursor
+} from '../../../src/base/protocol/backup/standby.ts'
 import { NO_PROBLEMS } from '../../../src/base/protocol/health/report.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { barrierOfSeal } from '../../../src/base/protocol/seal.ts'
-import { CURSOR_KEY, encodeCursor, type StandbyCursor } from '../../../src/base/protocol/standby.ts'
 import { statusResult, summarizeView } from '../../../src/cli/cluster/status.ts'
 import type { CallOf } from '../../../src/client/routing/calls/types.ts'
 import { standbyOf } from '../../../src/core/placement/status/standby-status.ts'

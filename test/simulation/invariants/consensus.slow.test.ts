@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { decodeCommand, encodeCommand } from '../../../src/base/protocol/command.ts'
+import { decodeCommand, encodeCommand } from '../../../src/base/protocol/commands/command.ts'
 import { readIdentity, saveIdentity } from '../../../src/core/mesh/identity/identity.ts'
 import { UNKNOWN_INDEX } from '../../../src/core/raft/loss.ts'
 import type { Entry, Message, Ready } from '../../../src/core/raft/types.ts'

@@ -1,12 +1,12 @@
 import { sum } from '../../../src/base/platform/sum.ts'
+import { logOf } from '../../../src/base/protocol/cluster/log-placement.ts'
 import type {
   ClusterMap,
   ClusterSettings,
   NodeRecord,
   Placement
-} from '../../../src/base/protocol/cluster-map.ts'
+} from '../../../src/base/protocol/cluster/map.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import { logOf } from '../../../src/base/protocol/log-placement.ts'
 import {
   type PlannedNode,
   sharesOf

@@ -1,5 +1,5 @@
+import type { Stamp } from '../../../src/base/protocol/history/stamp.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import type { Stamp } from '../../../src/base/protocol/stamp.ts'
 import type { LogPort } from '../../../src/core/replication/partition/replica-port.ts'
 import type { StateMachine } from '../../../src/core/state/state-machine.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
 import { BYPASS_MS, DETOUR_MS, TICK_MS } from '../../../src/base/protocol/timing.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'

@@ -1,5 +1,5 @@
+import { groupsByLog } from '../../../src/base/protocol/cluster/log-placement.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
-import { groupsByLog } from '../../../src/base/protocol/log-placement.ts'
 import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
 import { runtimeOf } from '../../../src/client/calls/runtime.ts'
 import { openClient } from '../../../src/testing/cluster.ts'

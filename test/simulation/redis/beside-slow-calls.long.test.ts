@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'

@@ -1,6 +1,6 @@
 import { assert, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { Check } from '../../../src/base/protocol/transaction.ts'
+import type { Check } from '../../../src/base/protocol/commit/transaction.ts'
 import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type {
   TransactionOutcome,

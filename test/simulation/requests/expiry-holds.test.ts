@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand } from '../../../src/base/protocol/command.ts'
-import type { Priority } from '../../../src/base/protocol/pessimistic-lock.ts'
+import { encodeCommand } from '../../../src/base/protocol/commands/command.ts'
+import type { Priority } from '../../../src/base/protocol/commit/pessimistic-lock.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
 

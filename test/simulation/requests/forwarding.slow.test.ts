@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
+import type { LockResult } from '../../../src/base/protocol/commands/lock.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import type { LockResult } from '../../../src/base/protocol/lock.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import {
   changeCluster,
   fetchPlacementStatus

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { STALL_MS_MAX } from '../../../src/base/platform/output-budget.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { Consistency } from '../../../src/base/protocol/request.ts'
+import type { Consistency } from '../../../src/base/protocol/links/request.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'

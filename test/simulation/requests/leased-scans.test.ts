@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { ScanStream } from '../../../src/client/operations/scans/scan.ts'
 import { batchesOf } from '../../../src/layers/moments/scan-batches.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { type MergedPage, scanPage } from '../../../src/client/operations/scans/scan-page.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'

@@ -1,8 +1,11 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import type {
+  PessimisticLock,
+  Priority
+} from '../../../src/base/protocol/commit/pessimistic-lock.ts'
 import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from '../../../src/base/protocol/limits.ts'
-import type { PessimisticLock, Priority } from '../../../src/base/protocol/pessimistic-lock.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import {
   PARKED_BYTES_MAX,

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { decodeMergedScan, encodeMergedScan } from '../../../src/base/protocol/merged-scan.ts'
+import { decodeMergedScan, encodeMergedScan } from '../../../src/base/protocol/reads/merged-scan.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
+import { encodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
+import { ROUND_SEQS } from '../../../src/base/protocol/commit/round.ts'
+import type { Work } from '../../../src/base/protocol/commit/transaction.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { ROUND_SEQS } from '../../../src/base/protocol/round.ts'
-import type { Work } from '../../../src/base/protocol/transaction.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import {

@@ -1,7 +1,7 @@
 import { assert, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import { type KeySpan, spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
+import { type KeySpan, spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import {
   type ScanBatch,
   ScanStream,

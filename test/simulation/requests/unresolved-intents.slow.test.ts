@@ -1,7 +1,7 @@
 import { assert, expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import { awaitResult, startCluster } from '../../support/simulation/cluster.ts'

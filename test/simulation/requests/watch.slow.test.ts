@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import {
   Watcher,
   type WatchItem,

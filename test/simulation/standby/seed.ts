@@ -1,5 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
-import { isAheadOfDate } from '../../../src/base/protocol/successor-counter.ts'
+import { isAheadOfDate } from '../../../src/base/protocol/backup/successor-counter.ts'
 import { hasCode, isTemporary } from '../../../src/client/calls/promises.ts'
 import { shiftFieldExpiries } from '../../../src/interfaces/redis/engine/values/expiry-header.ts'
 import { type Cluster, FIRST_GROUP, sleep } from '../../../src/layers/moments/cluster.ts'

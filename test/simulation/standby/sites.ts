@@ -1,5 +1,9 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { CURSOR_KEY, isIncomplete, type StandbyCursor } from '../../../src/base/protocol/standby.ts'
+import {
+  CURSOR_KEY,
+  isIncomplete,
+  type StandbyCursor
+} from '../../../src/base/protocol/backup/standby.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { text } from '../../../src/client/codecs/codecs.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'

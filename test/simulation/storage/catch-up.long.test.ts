@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { recordProbes } from '../../../src/base/platform/code-probe.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { SERVED_VERSION_MIN } from '../../../src/base/protocol/handshake.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
+import { SERVED_VERSION_MIN } from '../../../src/base/protocol/links/handshake.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { awaitResult, requestChange, startCluster } from '../../support/simulation/cluster.ts'
 import type {

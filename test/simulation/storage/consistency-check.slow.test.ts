@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { decodeCommand, encodeCommand } from '../../../src/base/protocol/command.ts'
+import { decodeCommand, encodeCommand } from '../../../src/base/protocol/commands/command.ts'
 import { decodeBody, encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'

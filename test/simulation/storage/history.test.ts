@@ -3,7 +3,7 @@ import {
   type ClusterMap,
   decodeClusterMap,
   encodeClusterMap
-} from '../../../src/base/protocol/cluster-map.ts'
+} from '../../../src/base/protocol/cluster/map.ts'
 import { ONE_NODE } from '../../support/simulation/program.ts'
 import { serverOf } from '../logs/fixture.ts'
 import { HOUR_MS, historiesOn, historyBytesOn, setSettings } from './history-fixture.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { delaysOf } from '../../../src/core/placement/status/advice.ts'
 import { StateDamaged } from '../../../src/core/state/rows/damage.ts'

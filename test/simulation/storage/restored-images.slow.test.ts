@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { decodeClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import { decodeClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import { type Identity, readIdentity } from '../../../src/core/mesh/identity/identity.ts'
 import { acceptRestoredImage } from '../../../src/core/mesh/identity/restored-image.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeFrame } from '../../../src/base/protocol/frame.ts'
+import { encodeFrame } from '../../../src/base/protocol/links/frame.ts'
 import { ABSENT_MS, BYPASS_MS, MEASURE_MS, RETRY_MS } from '../../../src/base/protocol/timing.ts'
 import { DISCONNECTED_MS_MAX } from '../../../src/core/replication/snapshots/snapshot-sender.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import type { WatchPage } from '../../../src/base/protocol/watch.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
+import type { WatchPage } from '../../../src/base/protocol/reads/watch.ts'
 import { Watcher } from '../../../src/client/operations/watches/watcher.ts'
 import { BLOCK_BYTES } from '../../../src/core/state/history/blocks.ts'
 import { blockKey } from '../../../src/core/state/rows/row-keys.ts'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { stampAt } from '../../../src/base/protocol/stamp.ts'
-import type { WatchedChange } from '../../../src/base/protocol/watch.ts'
+import { stampAt } from '../../../src/base/protocol/history/stamp.ts'
+import type { WatchedChange } from '../../../src/base/protocol/reads/watch.ts'
 import { WatchPoller } from '../../../src/client/operations/watches/watch-poller.ts'
 import { newWatchedPartition } from '../../../src/client/operations/watches/watched-partition.ts'
 import { BLOCK_BYTES } from '../../../src/core/state/history/blocks.ts'

@@ -1,15 +1,15 @@
 import { expect } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
+import { encodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import {
   decodeWatchResponse,
   type GroupPosition,
   type WatchedChange,
   type WatchPage,
   type WatchQuery
-} from '../../../src/base/protocol/watch.ts'
+} from '../../../src/base/protocol/reads/watch.ts'
 import type { WatchContext } from '../../../src/client/operations/watches/watch-context.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import type { Change } from '../../../src/client/api/watch-api.ts'
 import {
   type KeyHistoryOutcome,

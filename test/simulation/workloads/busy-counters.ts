@@ -1,5 +1,5 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type { TransactionOutcome } from '../../../src/client/operations/transactions/transaction-steps.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

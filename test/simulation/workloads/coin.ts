@@ -1,5 +1,5 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { KeyCheck } from '../../../src/base/protocol/transaction.ts'
+import type { KeyCheck } from '../../../src/base/protocol/commit/transaction.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type {
   TransactionRequest,

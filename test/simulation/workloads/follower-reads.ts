@@ -1,5 +1,5 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { Consistency } from '../../../src/base/protocol/request.ts'
+import type { Consistency } from '../../../src/base/protocol/links/request.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'

@@ -1,5 +1,5 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { Result } from '../../../src/base/protocol/result.ts'
+import type { Result } from '../../../src/base/protocol/commands/result.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { runIdempotent } from '../../../src/interfaces/http/idempotency.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

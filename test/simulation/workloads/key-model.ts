@@ -1,6 +1,6 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
+import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
 import type { Table } from '../../../src/core/state/rows/rows.ts'
 import { loadSavedState, NO_ROWS } from '../../../src/core/state/saved-state/meta.ts'
 import type { StateLimits } from '../../../src/core/state/state-limits.ts'

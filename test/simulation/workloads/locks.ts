@@ -1,6 +1,10 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { LockOperation, LockResult, RenewalStatus } from '../../../src/base/protocol/lock.ts'
+import type {
+  LockOperation,
+  LockResult,
+  RenewalStatus
+} from '../../../src/base/protocol/commands/lock.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'

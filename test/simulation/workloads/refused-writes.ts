@@ -1,5 +1,5 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand } from '../../../src/base/protocol/command.ts'
+import { encodeCommand } from '../../../src/base/protocol/commands/command.ts'
 import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
 import type { ReplyContent } from '../../../src/core/replication/replies.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'

@@ -1,8 +1,8 @@
 import type { Cancel } from '../../../src/base/platform/clock.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import type { KeySpan } from '../../../src/base/protocol/scan.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
+import type { KeySpan } from '../../../src/base/protocol/reads/scan.ts'
 import {
   type ScanBatch,
   type ScanContext,

@@ -1,5 +1,5 @@
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { type Add, checkSet, type SetRead, violationsOf } from '../../support/checkers/set/set.ts'

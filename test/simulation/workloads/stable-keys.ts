@@ -1,6 +1,6 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import { type ScanBatch, ScanStream } from '../../../src/client/operations/scans/scan.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'

@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import type { Check } from '../../../src/base/protocol/transaction.ts'
+import type { Check } from '../../../src/base/protocol/commit/transaction.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import type {
   CallOperation,
   CallOutcome,

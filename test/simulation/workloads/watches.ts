@@ -1,8 +1,8 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
-import { partitionOf } from '../../../src/base/protocol/partitioning.ts'
-import { keyAfter, spanOfPrefix } from '../../../src/base/protocol/scan.ts'
+import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
+import { keyAfter, spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import {
   parseCursor,
   type WatchPosition,

@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { Failure } from '../../../src/base/protocol/errors.ts'
-import type { ReadRecord } from '../../../src/base/protocol/read.ts'
+import type { ReadRecord } from '../../../src/base/protocol/reads/read.ts'
 import { readSnapshot } from '../../../src/client/operations/transactions/consistent-get.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type { TransactionStep } from '../../../src/client/operations/transactions/transaction-steps.ts'

@@ -1,6 +1,6 @@
 import { assert } from '../../../src/base/platform/assert.ts'
 import { utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { Member } from '../../../src/base/protocol/cluster-map.ts'
+import type { Member } from '../../../src/base/protocol/cluster/map.ts'
 import type { ReplicaId } from '../../../src/base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../src/core/raft/codec.ts'
 import type { Entry, HardState, Message, Term } from '../../../src/core/raft/types.ts'

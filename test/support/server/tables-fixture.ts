@@ -1,8 +1,12 @@
 import { expect } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { ClusterView } from '../../../src/base/protocol/cluster-view.ts'
-import { type Command, encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
-import type { Request } from '../../../src/base/protocol/request.ts'
+import type { ClusterView } from '../../../src/base/protocol/cluster/view.ts'
+import {
+  type Command,
+  encodeCommand,
+  type Operation
+} from '../../../src/base/protocol/commands/command.ts'
+import type { Request } from '../../../src/base/protocol/links/request.ts'
 import { policyCall } from '../../../src/client/auth/administration.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { clusterStatus } from '../../../src/core/placement/status/cluster-status.ts'

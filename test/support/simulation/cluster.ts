@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { OperatorChange } from '../../../src/base/protocol/cluster-operation.ts'
+import type { OperatorChange } from '../../../src/base/protocol/cluster/operation.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { type ClusterOptions, SimulatedCluster } from './simulated-cluster.ts'

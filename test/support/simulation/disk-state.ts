@@ -1,6 +1,6 @@
 import { Malformed, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { StoreId } from '../../../src/base/protocol/ids.ts'
-import { decodeRecord } from '../../../src/base/protocol/key-record.ts'
+import { decodeRecord } from '../../../src/base/protocol/keys/record.ts'
 import { LOG_END_KEY, readRecord } from '../../../src/core/runtime/node-records.ts'
 import { DATA_PREFIX } from '../../../src/core/state/rows/row-keys.ts'
 import { IntegrityCheck } from '../../../src/core/state/saved-state/integrity-check.ts'

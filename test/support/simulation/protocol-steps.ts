@@ -1,4 +1,4 @@
-import { type Operation, operationTypeOf } from '../../../src/base/protocol/command.ts'
+import { type Operation, operationTypeOf } from '../../../src/base/protocol/commands/command.ts'
 import type { Entry, Ready } from '../../../src/core/raft/types.ts'
 import type { LogPort } from '../../../src/core/replication/partition/replica-port.ts'
 import type { ReplicaEvent } from '../../../src/core/replication/ports.ts'

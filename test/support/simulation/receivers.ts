@@ -1,4 +1,4 @@
-import type { ClusterMap } from '../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import type { NodeId } from '../../../src/base/protocol/ids.ts'
 import type { PlannedNode } from '../../../src/core/placement/consistent-hashing/balancing.ts'
 import { machineOf, zoneOf } from '../../../src/core/placement/consistent-hashing/planner.ts'

@@ -1,4 +1,4 @@
-import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
+import { PROTOCOL_VERSION } from '../../../src/base/protocol/links/handshake.ts'
 import type { ReplicaObserver } from '../../../src/core/replication/ports.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { StateLimits } from '../../../src/core/state/state-limits.ts'

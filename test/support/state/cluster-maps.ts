@@ -3,8 +3,8 @@ import type {
   ClusterSettings,
   NodeRecord,
   Placement
-} from '../../../src/base/protocol/cluster-map.ts'
-import type { ClusterView } from '../../../src/base/protocol/cluster-view.ts'
+} from '../../../src/base/protocol/cluster/map.ts'
+import type { ClusterView } from '../../../src/base/protocol/cluster/view.ts'
 import type { NodeId } from '../../../src/base/protocol/ids.ts'
 
 export const SETTINGS: ClusterSettings = {

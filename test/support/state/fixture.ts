@@ -1,5 +1,5 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
+import { encodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
 import { hex } from '../../../src/base/protocol/ids.ts'
 import { encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import {

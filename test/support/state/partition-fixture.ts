@@ -1,9 +1,17 @@
 import { expect } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { type Command, encodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import { isYes } from '../../../src/base/protocol/result.ts'
-import type { Check, TransactionOperation, Work } from '../../../src/base/protocol/transaction.ts'
+import {
+  type Command,
+  encodeCommand,
+  type Operation
+} from '../../../src/base/protocol/commands/command.ts'
+import { isYes } from '../../../src/base/protocol/commands/result.ts'
+import type {
+  Check,
+  TransactionOperation,
+  Work
+} from '../../../src/base/protocol/commit/transaction.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import { encodeBody } from '../../../src/core/state/log/log-entry.ts'
 import { LogState } from '../../../src/core/state/log-state.ts'
 import { loadSavedState, NO_ROWS } from '../../../src/core/state/saved-state/meta.ts'

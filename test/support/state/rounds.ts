@@ -1,7 +1,7 @@
+import type { Vote } from '../../../src/base/protocol/commands/result.ts'
+import { ROUND_SEQS } from '../../../src/base/protocol/commit/round.ts'
+import type { Work } from '../../../src/base/protocol/commit/transaction.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
-import type { Vote } from '../../../src/base/protocol/result.ts'
-import { ROUND_SEQS } from '../../../src/base/protocol/round.ts'
-import type { Work } from '../../../src/base/protocol/transaction.ts'
 
 // The commands of a round with a single transaction, for tests that play its coordinator.
 

@@ -1,14 +1,18 @@
 import * as fc from 'fast-check'
-import type { DataOperation } from '../../../src/base/protocol/key-operation.ts'
-import { LOG_NUMBER_MAX } from '../../../src/base/protocol/limits.ts'
-import type { KeyResult, TransactionResult, Vote } from '../../../src/base/protocol/result.ts'
-import type { RetiredStep } from '../../../src/base/protocol/retired-steps.ts'
+import type {
+  KeyResult,
+  TransactionResult,
+  Vote
+} from '../../../src/base/protocol/commands/result.ts'
+import type { RetiredStep } from '../../../src/base/protocol/commit/retired-steps.ts'
 import type {
   Check,
   Part,
   TransactionOperation,
   Work
-} from '../../../src/base/protocol/transaction.ts'
+} from '../../../src/base/protocol/commit/transaction.ts'
+import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
+import { LOG_NUMBER_MAX } from '../../../src/base/protocol/limits.ts'
 
 /** Building blocks for generated operations. */
 export interface Arbitraries {

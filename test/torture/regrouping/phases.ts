@@ -1,4 +1,4 @@
-import { PROTOCOL_VERSION } from '../../../src/base/protocol/handshake.ts'
+import { PROTOCOL_VERSION } from '../../../src/base/protocol/links/handshake.ts'
 import type { Topology } from '../cluster.ts'
 import type { Fault } from '../faults/fault.ts'
 import { countLogs, countSets } from '../layout.ts'

@@ -8,8 +8,8 @@ import type {
   LockView,
   Lost,
   RenewalStatus
-} from '../../../src/base/protocol/lock.ts'
-import type { LockCheck } from '../../../src/base/protocol/transaction.ts'
+} from '../../../src/base/protocol/commands/lock.ts'
+import type { LockCheck } from '../../../src/base/protocol/commit/transaction.ts'
 import { nameOfKey } from '../../../src/client/operations/transactions/transaction-steps.ts'
 
 interface QueueEntry {

@@ -4,8 +4,8 @@ import {
   PESSIMISTIC_LOCK_STATUS,
   type PessimisticLockRequest,
   type PessimisticLockStatus
-} from '../../../src/base/protocol/pessimistic-lock.ts'
-import type { Work } from '../../../src/base/protocol/transaction.ts'
+} from '../../../src/base/protocol/commit/pessimistic-lock.ts'
+import type { Work } from '../../../src/base/protocol/commit/transaction.ts'
 import { ExpiryHolds } from '../../../src/core/replication/partition/expiry-holds.ts'
 import type { Write } from '../../../src/core/replication/partition/write.ts'
 import type { Responder } from '../../../src/core/replication/replies.ts'

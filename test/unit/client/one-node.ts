@@ -1,23 +1,23 @@
 import { ByteWriter, concatBytes, utf8 } from '../../../src/base/protocol/bytes.ts'
-import { encodeClusterView } from '../../../src/base/protocol/cluster-view.ts'
-import { decodeCommand, type Operation } from '../../../src/base/protocol/command.ts'
-import { decodeFrame, FRAME } from '../../../src/base/protocol/frame.ts'
+import { encodeClusterView } from '../../../src/base/protocol/cluster/view.ts'
+import { decodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
+import { RESULT, type Result } from '../../../src/base/protocol/commands/result.ts'
+import { hex } from '../../../src/base/protocol/ids.ts'
+import { isDataOperation } from '../../../src/base/protocol/keys/operation.ts'
+import { decodeFrame, FRAME } from '../../../src/base/protocol/links/frame.ts'
 import {
   CLIENT_HELLO,
   encodeHello,
   type Hello,
   PROTOCOL_VERSION
-} from '../../../src/base/protocol/handshake.ts'
-import { hex } from '../../../src/base/protocol/ids.ts'
-import { isDataOperation } from '../../../src/base/protocol/key-operation.ts'
-import { encodeRead } from '../../../src/base/protocol/read.ts'
+} from '../../../src/base/protocol/links/handshake.ts'
 import {
   decodeRequest,
   encodeReply,
   type Reply,
   type Request
-} from '../../../src/base/protocol/request.ts'
-import { RESULT, type Result } from '../../../src/base/protocol/result.ts'
+} from '../../../src/base/protocol/links/request.ts'
+import { encodeRead } from '../../../src/base/protocol/reads/read.ts'
 import type { Transport, TransportHandlers } from '../../../src/base/transport/transport.ts'
 import { RequestRouter } from '../../../src/client/routing/request-router.ts'
 import { type Process, Simulator } from '../../../src/testing/simulation/simulator.ts'

@@ -1,5 +1,5 @@
-import { anyCount, figure, list, text, type ValueOf, varint } from '../layout/layout.ts'
-import { struct } from '../layout/struct.ts'
+import { anyCount, figure, list, text, type ValueOf, varint } from '../encoding/layout.ts'
+import { struct } from '../encoding/struct.ts'
 
 /** The callers at one IP address that have used a node without a token. */
 export type TokenlessClient = ValueOf<typeof TOKENLESS_CLIENT>

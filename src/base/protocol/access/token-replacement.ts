@@ -1,5 +1,5 @@
-import { extensible, type ValueOf } from '../layout/layout.ts'
-import { struct } from '../layout/struct.ts'
+import { extensible, type ValueOf } from '../encoding/layout.ts'
+import { struct } from '../encoding/struct.ts'
 import { SECRET, STORED_TOKEN } from './policy.ts'
 
 /**

@@ -1,5 +1,5 @@
-import { anyCount, bytes, figure, list, text, type ValueOf } from '../layout/layout.ts'
-import { struct } from '../layout/struct.ts'
+import { anyCount, bytes, figure, list, text, type ValueOf } from '../encoding/layout.ts'
+import { struct } from '../encoding/struct.ts'
 
 /** The counts of one user since the node started. `ISSUER/*` stands for all its visitors. */
 export type UserUsage = ValueOf<typeof USER_USAGE>

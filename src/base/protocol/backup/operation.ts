@@ -1,4 +1,4 @@
-import { HEX_ID } from '../ids.ts'
+import type { Codec } from '../commands/operation-codec.ts'
 import {
   boolean,
   bytes,
@@ -9,11 +9,11 @@ import {
   type ValueOf,
   varint,
   within
-} from '../layout/layout.ts'
-import { mark, optional, orUndefined, struct } from '../layout/struct.ts'
-import { type UnionOf, variant } from '../layout/union.ts'
+} from '../encoding/layout.ts'
+import { mark, optional, orUndefined, struct } from '../encoding/struct.ts'
+import { type UnionOf, variant } from '../encoding/union.ts'
+import { HEX_ID } from '../ids.ts'
 import { KEY_BYTES_MAX, LOG_NUMBER_MAX } from '../limits.ts'
-import type { Codec } from '../operation-codec.ts'
 import { RECORD } from './records.ts'
 
 // All replicas and versions must agree on the following limits.

@@ -1,8 +1,8 @@
-import { type Attributes, encodeAttributes, readAttributes } from '../attributes.ts'
 import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
+import { layout } from '../encoding/layout.ts'
 import { readSession, writeSession } from '../ids.ts'
-import { readKey } from '../key-operation.ts'
-import { layout } from '../layout/layout.ts'
+import { type Attributes, encodeAttributes, readAttributes } from '../keys/attributes.ts'
+import { readKey } from '../keys/operation.ts'
 import { VALUE_BYTES_MAX } from '../limits.ts'
 
 /** What a backup keeps of a key. Revisions are not kept, because a restore assigns new ones. */

@@ -1,5 +1,5 @@
-import { boolean, converted, u8 } from '../layout/layout.ts'
-import { struct } from '../layout/struct.ts'
+import { boolean, converted, u8 } from '../encoding/layout.ts'
+import { struct } from '../encoding/struct.ts'
 
 /** What each node decides for itself to require of its callers. A position is a bit on the wire. */
 export const SAFEGUARDS = ['token', 'tls', 'client-certificate'] as const

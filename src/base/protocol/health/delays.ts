@@ -1,5 +1,5 @@
 import { type ByteReader, type ByteWriter, Malformed } from '../bytes.ts'
-import { ID_BYTES_MAX } from '../cluster-map.ts'
+import { ID_BYTES_MAX } from '../cluster/map.ts'
 import type { NodeId } from '../ids.ts'
 
 // The order of both lists is part of the encoding.

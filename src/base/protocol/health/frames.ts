@@ -1,10 +1,10 @@
-import { encodeFrame, FRAME, type Frame, type Parts } from '../frame.ts'
-import type { Boot } from '../handshake.ts'
+import { fields, flag, frameOf, integer, peerId } from '../encoding/head.ts'
+import type { ValueOf } from '../encoding/layout.ts'
+import { asArray, asBytes, asInteger, asText, asTuple } from '../encoding/msgpack.ts'
 import type { NodeId, StoreId } from '../ids.ts'
-import { fields, flag, frameOf, integer, peerId } from '../layout/head.ts'
-import type { ValueOf } from '../layout/layout.ts'
 import { FRAME_BODY_BYTES_MAX } from '../limits.ts'
-import { asArray, asBytes, asInteger, asText, asTuple } from '../msgpack.ts'
+import { encodeFrame, FRAME, type Frame, type Parts } from '../links/frame.ts'
+import type { Boot } from '../links/handshake.ts'
 import { decodeHealthReport, type HealthReport } from './report.ts'
 
 const DIGEST_BYTES = 32

@@ -1,5 +1,5 @@
-import { choice, figure, text, type ValueOf, varint } from '../layout/layout.ts'
-import { bit, flagsByte, ifBit, struct } from '../layout/struct.ts'
+import { choice, figure, text, type ValueOf, varint } from '../encoding/layout.ts'
+import { bit, flagsByte, ifBit, struct } from '../encoding/struct.ts'
 import { PRINCIPAL_LENGTH_MAX } from '../limits.ts'
 
 /** The bounded tables that all callers share. They are encoded as their index. */

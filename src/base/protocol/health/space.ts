@@ -1,7 +1,7 @@
 import { toFigure } from '../bytes.ts'
-import { GROUPS_MAX, ID_BYTES_MAX, NODES_MAX } from '../cluster-map.ts'
-import { converted, figure, list, text, type ValueOf, varint } from '../layout/layout.ts'
-import { struct } from '../layout/struct.ts'
+import { GROUPS_MAX, ID_BYTES_MAX, NODES_MAX } from '../cluster/map.ts'
+import { converted, figure, list, text, type ValueOf, varint } from '../encoding/layout.ts'
+import { struct } from '../encoding/struct.ts'
 
 /** The estimated disk space of one replica of a log. */
 export type LogFootprint = ValueOf<typeof LOG_FOOTPRINT>

@@ -1,5 +1,5 @@
-import { boolean, choice, converted, figure, text } from '../layout/layout.ts'
-import { struct } from '../layout/struct.ts'
+import { boolean, choice, converted, figure, text } from '../encoding/layout.ts'
+import { struct } from '../encoding/struct.ts'
 
 /** The phases of a cursor, and `sealed` for a cluster that has none yet. */
 export const STANDBY_PHASES = [

@@ -1,5 +1,5 @@
 import type { ByteReader } from '../bytes.ts'
-import type { ClusterMap } from '../cluster-map.ts'
+import type { ClusterMap } from '../cluster/map.ts'
 import type { NodeId } from '../ids.ts'
 import { loadsOn } from './load.ts'
 import { decodeHealthReport, type HealthReport } from './report.ts'

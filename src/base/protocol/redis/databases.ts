@@ -1,7 +1,7 @@
 import { startsWith, utf8 } from '../bytes.ts'
-import { KEY } from '../key-operation.ts'
-import { bytes, count, list, maybe, varint } from '../layout/layout.ts'
-import { type UnionOf, variant } from '../layout/union.ts'
+import { bytes, count, list, maybe, varint } from '../encoding/layout.ts'
+import { type UnionOf, variant } from '../encoding/union.ts'
+import { KEY } from '../keys/operation.ts'
 import { SWEEP_BATCH_MAX } from '../limits.ts'
 
 export const DATABASES = 16

@@ -1,10 +1,10 @@
 import type { ByteReader, ByteWriter } from '../bytes.ts'
+import type { Codec } from '../commands/operation-codec.ts'
+import { anyCount, boolean, bytes, checked, layout, list, varint } from '../encoding/layout.ts'
+import { type UnionOf, variant } from '../encoding/union.ts'
 import { readSession, type SessionId, writeSession } from '../ids.ts'
-import { DATA_CODEC, type DataOperation, readKey } from '../key-operation.ts'
-import { anyCount, boolean, bytes, checked, layout, list, varint } from '../layout/layout.ts'
-import { type UnionOf, variant } from '../layout/union.ts'
+import { DATA_CODEC, type DataOperation, readKey } from '../keys/operation.ts'
 import { SWEEP_BATCH_MAX } from '../limits.ts'
-import type { Codec } from '../operation-codec.ts'
 import { PAGE_SET } from './pages.ts'
 
 /** Revision 0 means that the key is absent. */

@@ -1,6 +1,6 @@
 import { type ByteReader, type ByteWriter, concatBytes } from '../bytes.ts'
+import { layout } from '../encoding/layout.ts'
 import { readSession, SESSION_BYTES } from '../ids.ts'
-import { layout } from '../layout/layout.ts'
 
 /**
  * Identifies the hidden rows (pages) that belong to a Redis collection: 32 random hex digits, or

@@ -1,5 +1,5 @@
-import { boolean, converted, list, pair, text, type ValueOf, varint } from '../layout/layout.ts'
-import { union, variant } from '../layout/union.ts'
+import { boolean, converted, list, pair, text, type ValueOf, varint } from '../encoding/layout.ts'
+import { union, variant } from '../encoding/union.ts'
 
 const ITEMS_MAX = 256
 const TEXT = text(1_024)

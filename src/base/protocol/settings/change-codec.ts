@@ -1,8 +1,8 @@
 import { Malformed } from '../bytes.ts'
-import { checked, choice, converted, type Layout, layout, varint } from '../layout/layout.ts'
-import { optional, struct } from '../layout/struct.ts'
-import type { Codec } from '../operation-codec.ts'
-import { ZONES } from '../preferences.ts'
+import { ZONES } from '../cluster/preferences.ts'
+import type { Codec } from '../commands/operation-codec.ts'
+import { checked, choice, converted, type Layout, layout, varint } from '../encoding/layout.ts'
+import { optional, struct } from '../encoding/struct.ts'
 import { SETTINGS_BY_NAME } from './by-name.ts'
 import { encodedByName, type NewSettings, rowsOf, SETTINGS, settingRows } from './table.ts'
 

@@ -1,8 +1,8 @@
 // The types of cluster settings: which values each allows, and how they are written as text.
 
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../platform/units.ts'
+import { ZONES_TEXT, zonesProblem } from '../cluster/preferences.ts'
 import { MOVE_RATE_AUTO } from '../limits.ts'
-import { ZONES_TEXT, zonesProblem } from '../preferences.ts'
 
 type ChoiceSchema<T> = {
   readonly type: 'string'

@@ -1,6 +1,6 @@
 // The settings that are in effect in a cluster.
 
-import type { ClusterMap } from '../cluster-map.ts'
+import type { ClusterMap } from '../cluster/map.ts'
 import { SETTINGS, type SettingField, type SettingValues, settingRows } from './table.ts'
 
 /** The `size` in the cluster map of a log that has the default of `splitBytes`. */

@@ -1,7 +1,7 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import { allocateUninitialized, canFree, free } from '../../platform/large-buffers.ts'
 import { putU32, u32At } from '../../protocol/bytes.ts'
-import { transientSlab } from '../../protocol/slab.ts'
+import { transientSlab } from '../../protocol/encoding/slab.ts'
 import {
   asYamuxStream,
   DATA_BYTES_MAX,

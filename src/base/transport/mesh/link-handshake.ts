@@ -1,6 +1,4 @@
 import type { Connection, Stream } from '@libp2p/interface'
-import { HELLO_BYTES_MAX } from '../../protocol/handshake.ts'
-import { hex } from '../../protocol/ids.ts'
 import {
   checked,
   converted,
@@ -8,8 +6,10 @@ import {
   rest,
   type ValueOf,
   varint
-} from '../../protocol/layout/layout.ts'
-import { union, variant } from '../../protocol/layout/union.ts'
+} from '../../protocol/encoding/layout.ts'
+import { union, variant } from '../../protocol/encoding/union.ts'
+import { hex } from '../../protocol/ids.ts'
+import { HELLO_BYTES_MAX } from '../../protocol/links/handshake.ts'
 import type { Channel, Link, PeerId } from '../transport.ts'
 import { FrameStream, type FrameStreamHandlers } from './frame-stream.ts'
 import { useFastPath } from './libp2p-fast-path.ts'

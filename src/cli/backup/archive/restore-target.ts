@@ -1,6 +1,6 @@
+import { isSealedEpoch } from '../../../base/protocol/backup/seal.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { ClusterId } from '../../../base/protocol/ids.ts'
-import { isSealedEpoch } from '../../../base/protocol/seal.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
 import { type Cluster, refusal } from '../../../layers/moments/cluster.ts'
 import { readRole } from '../../../layers/moments/seals.ts'
 import { isEmpty } from '../../../layers/sealed-cluster/begin.ts'

@@ -1,5 +1,5 @@
-import { momentAt } from '../../../base/protocol/moment.ts'
-import { timeOfStamp } from '../../../base/protocol/stamp.ts'
+import { momentAt } from '../../../base/protocol/history/moment.ts'
+import { timeOfStamp } from '../../../base/protocol/history/stamp.ts'
 import { Archive } from '../../../layers/archive/archive.ts'
 import { listArchive } from '../../../layers/archive/chain.ts'
 import { timeIn } from '../../../layers/archive/moments.ts'

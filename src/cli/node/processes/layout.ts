@@ -1,7 +1,7 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import path from 'node:path'
-import { MACHINE_ZONE_BYTES_MAX } from '../../../base/protocol/cluster-map.ts'
+import { MACHINE_ZONE_BYTES_MAX } from '../../../base/protocol/cluster/map.ts'
 import { checkOptions, InvalidOptions, type NodeOptions } from '../../../node/options.ts'
 
 // Derives the directory and addresses of each process of `keymesh start --processes`. Process 1

@@ -1,6 +1,6 @@
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
-import { bytesOfChange, type WatchedChange } from '../../../base/protocol/watch.ts'
+import { bytesOfChange, type WatchedChange } from '../../../base/protocol/reads/watch.ts'
 
 /** What a change takes in memory beside its key and values. */
 const CHANGE_OVERHEAD_BYTES = 384

@@ -1,8 +1,8 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
-import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { readHistoryRange } from '../moments/history-range.ts'
 import { nameOfKey } from '../transactions/transaction-steps.ts'
 import {

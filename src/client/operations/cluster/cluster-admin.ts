@@ -1,5 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
+import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster/operation.ts'
 import { type Code, type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { RequestOptions } from '../../routing/calls/types.ts'

@@ -5,7 +5,7 @@ import {
   decodeClusterView,
   type GroupMove,
   movesBetween
-} from '../../../base/protocol/cluster-view.ts'
+} from '../../../base/protocol/cluster/view.ts'
 import { CODES, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import { NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'

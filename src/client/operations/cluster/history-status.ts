@@ -1,6 +1,6 @@
 import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { HistoryStatus } from '../../../base/protocol/history-status.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { HistoryStatus } from '../../../base/protocol/history/status.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import { allGroups, callAll } from '../moments/call-all.ts'
 

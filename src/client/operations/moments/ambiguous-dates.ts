@@ -6,9 +6,9 @@ import {
   dateOf,
   describeOffset,
   isSameOffset
-} from '../../../base/protocol/dates.ts'
-import type { HistoryRange } from '../../../base/protocol/history-range.ts'
-import { timeOfStamp } from '../../../base/protocol/stamp.ts'
+} from '../../../base/protocol/history/dates.ts'
+import type { HistoryRange } from '../../../base/protocol/history/range.ts'
+import { timeOfStamp } from '../../../base/protocol/history/stamp.ts'
 
 /** Returns why wall clocks that were set may have given `date` another meaning, or undefined. */
 export function ambiguityOf(date: number, range: HistoryRange): string | undefined {

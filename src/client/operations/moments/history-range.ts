@@ -1,16 +1,16 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import { type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import {
   type Corrected,
   clusterTimeOf,
   dateOfMoment,
   dateOfStamp
-} from '../../../base/protocol/dates.ts'
-import { type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
-import type { HistoryRange } from '../../../base/protocol/history-range.ts'
+} from '../../../base/protocol/history/dates.ts'
+import { momentAt, timeOfMoment } from '../../../base/protocol/history/moment.ts'
+import type { HistoryRange } from '../../../base/protocol/history/range.ts'
+import { STAMP_LEAD_MS_MAX, type Stamp } from '../../../base/protocol/history/stamp.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { momentAt, timeOfMoment } from '../../../base/protocol/moment.ts'
-import { STAMP_LEAD_MS_MAX, type Stamp } from '../../../base/protocol/stamp.ts'
 import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import { ambiguityOf } from './ambiguous-dates.ts'

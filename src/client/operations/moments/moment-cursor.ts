@@ -1,6 +1,6 @@
 import { invalid } from '../../../base/protocol/errors.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import { CLUSTER_TAG_PATTERN, type ClusterId, clusterTagOf } from '../../../base/protocol/ids.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
 
 // The cursor of a moment is m1-CLUSTER-STAMP: the version, the result of `clusterTagOf`,
 // and the stamp in base 36.

@@ -14,14 +14,14 @@ import { definedFields } from '../../../base/protocol/backup/records.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { OrFailure } from '../../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition, partitionOfGroup } from '../../../base/protocol/ids.ts'
-import { partitionOf } from '../../../base/protocol/partitioning.ts'
+import { partitionOf } from '../../../base/protocol/keys/partitioning.ts'
 import {
   type KeySpan,
   keyAfter,
   type ScanEntry,
   type ScanPage,
   type ScanRequest
-} from '../../../base/protocol/scan.ts'
+} from '../../../base/protocol/reads/scan.ts'
 import type { CallOf, CallOutcome } from '../../routing/calls/types.ts'
 import { type ScanContext, ScanStream, type StreamQuery } from '../scans/scan.ts'
 import { allGroups, callAll, cancellable } from './call-all.ts'

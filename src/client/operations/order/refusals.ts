@@ -1,7 +1,7 @@
 import { equalBytes } from '../../../base/protocol/bytes.ts'
-import { type Increment, isWithinBounds } from '../../../base/protocol/key-operation.ts'
-import { losslessText } from '../../../base/protocol/lossless-text.ts'
-import { outOfBounds } from '../../../base/protocol/out-of-bounds.ts'
+import { losslessText } from '../../../base/protocol/encoding/lossless-text.ts'
+import { type Increment, isWithinBounds } from '../../../base/protocol/keys/operation.ts'
+import { outOfBounds } from '../../../base/protocol/keys/out-of-bounds.ts'
 import type {
   Condition,
   StepResult,

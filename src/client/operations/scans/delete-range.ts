@@ -1,7 +1,7 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { KeySpan, ScanEntry } from '../../../base/protocol/scan.ts'
+import type { KeySpan, ScanEntry } from '../../../base/protocol/reads/scan.ts'
 import type { CallOutcome, ObservedGroup } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import { type ScanBatch, ScanStream, type StreamOptions } from './scan.ts'

@@ -3,7 +3,7 @@ import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
-import type { KeySpan, ScanEntry } from '../../../base/protocol/scan.ts'
+import type { KeySpan, ScanEntry } from '../../../base/protocol/reads/scan.ts'
 import type { CallResults, ScannedGroup } from '../../routing/calls/types.ts'
 import {
   boundOf,

@@ -4,15 +4,15 @@ import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
-import type { Folders } from '../../../base/protocol/merged-scan.ts'
-import type { Consistency } from '../../../base/protocol/request.ts'
+import type { Consistency } from '../../../base/protocol/links/request.ts'
+import type { Folders } from '../../../base/protocol/reads/merged-scan.ts'
 import {
   type KeySpan,
   keyAfter,
   prefixedSpan,
   type ScanEntry,
   type ScanPage
-} from '../../../base/protocol/scan.ts'
+} from '../../../base/protocol/reads/scan.ts'
 import { SCAN_LANE } from '../../routing/calls/lanes.ts'
 import type {
   CallOf,

@@ -1,6 +1,6 @@
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import type { DataOperation } from '../../../base/protocol/keys/operation.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
 const KEYS_MAX = 1_000

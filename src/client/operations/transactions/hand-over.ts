@@ -1,4 +1,4 @@
-import type { DataOperation } from '../../../base/protocol/key-operation.ts'
+import type { DataOperation } from '../../../base/protocol/keys/operation.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'

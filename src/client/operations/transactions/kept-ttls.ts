@@ -1,5 +1,5 @@
-import { type DataOperation, keepsTtl } from '../../../base/protocol/key-operation.ts'
-import type { KeyCheck } from '../../../base/protocol/transaction.ts'
+import type { KeyCheck } from '../../../base/protocol/commit/transaction.ts'
+import { type DataOperation, keepsTtl } from '../../../base/protocol/keys/operation.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
 /**

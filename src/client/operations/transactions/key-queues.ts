@@ -1,7 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { ReadRecord } from '../../../base/protocol/read.ts'
+import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
 
 /** Beyond this many waiters, transactions skip the queues. That is safe, but causes aborts. */
 const WAITING_MAX = 16_384

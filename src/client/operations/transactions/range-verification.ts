@@ -1,13 +1,13 @@
 import { equalBytes } from '../../../base/protocol/bytes.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
-import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
+import type { AbortReason } from '../../../base/protocol/commands/result.ts'
 import {
   type KeyRevision,
   type RangeCheck,
   rangeDigest
-} from '../../../base/protocol/range-check.ts'
-import type { AbortReason } from '../../../base/protocol/result.ts'
-import type { KeySpan } from '../../../base/protocol/scan.ts'
+} from '../../../base/protocol/commit/range-check.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
+import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import type { CallOutcome, MergedSet, RequestOptions } from '../../routing/calls/types.ts'
 import { pagesOfGroups } from '../../routing/merged-scans.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'

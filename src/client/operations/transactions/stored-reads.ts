@@ -1,5 +1,4 @@
-import { ATTRIBUTES } from '../../../base/protocol/attributes.ts'
-import { DATA_CODEC } from '../../../base/protocol/key-operation.ts'
+import { OUT_OF_BOUNDS } from '../../../base/protocol/commands/result.ts'
 import {
   bytes,
   constant,
@@ -7,17 +6,21 @@ import {
   list,
   pair,
   varint
-} from '../../../base/protocol/layout/layout.ts'
-import { struct, versionByte } from '../../../base/protocol/layout/struct.ts'
-import { versioned } from '../../../base/protocol/layout/union.ts'
+} from '../../../base/protocol/encoding/layout.ts'
+import { struct, versionByte } from '../../../base/protocol/encoding/struct.ts'
+import { versioned } from '../../../base/protocol/encoding/union.ts'
+import { ATTRIBUTES } from '../../../base/protocol/keys/attributes.ts'
+import { DATA_CODEC } from '../../../base/protocol/keys/operation.ts'
+import {
+  type RefusedIncrement,
+  refusedIncrement
+} from '../../../base/protocol/keys/out-of-bounds.ts'
 import {
   TRANSACTION_GROUPS_MAX,
   TRANSACTION_OPERATIONS_MAX,
   VALUE_BYTES_MAX
 } from '../../../base/protocol/limits.ts'
-import { type RefusedIncrement, refusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
-import type { ReadRecord } from '../../../base/protocol/read.ts'
-import { OUT_OF_BOUNDS } from '../../../base/protocol/result.ts'
+import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
 import { groupsOf } from './consistent-get.ts'
 import {
   distinct,

@@ -1,15 +1,19 @@
 import { unreachable } from '../../../base/platform/assert.ts'
-import { COUNTER } from '../../../base/protocol/attributes.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
+import type { IdempotentRequest } from '../../../base/protocol/commands/idempotency.ts'
+import type { KeyResult } from '../../../base/protocol/commands/result.ts'
+import type { Check, KeyCheck, TransactionRef } from '../../../base/protocol/commit/transaction.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
-import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { isSatisfied } from '../../../base/protocol/key-checks.ts'
-import { type DataOperation, keepsTtl, valueBytesOf } from '../../../base/protocol/key-operation.ts'
+import { COUNTER } from '../../../base/protocol/keys/attributes.ts'
+import { isSatisfied } from '../../../base/protocol/keys/checks.ts'
+import {
+  type DataOperation,
+  keepsTtl,
+  valueBytesOf
+} from '../../../base/protocol/keys/operation.ts'
 import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
-import type { ReadRecord } from '../../../base/protocol/read.ts'
-import type { KeyResult } from '../../../base/protocol/result.ts'
-import type { Check, KeyCheck, TransactionRef } from '../../../base/protocol/transaction.ts'
+import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
 import type { ObservedGroup } from '../../routing/calls/types.ts'
 import type { AccessMode, KeyModes } from './key-queues.ts'
 

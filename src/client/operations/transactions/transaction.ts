@@ -1,24 +1,29 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type {
   IdempotentRequest,
   IdempotentTransaction
-} from '../../../base/protocol/idempotency.ts'
-import { valueBytesOf, WRITES } from '../../../base/protocol/key-operation.ts'
+} from '../../../base/protocol/commands/idempotency.ts'
+import type {
+  KeyResult,
+  NotRunReason,
+  StoredTransactionResult
+} from '../../../base/protocol/commands/result.ts'
+import type {
+  Check,
+  LockCheck,
+  TransactionRef,
+  Work
+} from '../../../base/protocol/commit/transaction.ts'
+import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { valueBytesOf, WRITES } from '../../../base/protocol/keys/operation.ts'
+import { outOfBounds } from '../../../base/protocol/keys/out-of-bounds.ts'
 import {
   IDEMPOTENT_REQUEST_TTL_MS,
   LEASED_KEYS_MAX,
   TRANSACTION_BYTES_MAX
 } from '../../../base/protocol/limits.ts'
-import { outOfBounds } from '../../../base/protocol/out-of-bounds.ts'
-import type {
-  KeyResult,
-  NotRunReason,
-  StoredTransactionResult
-} from '../../../base/protocol/result.ts'
-import type { Check, LockCheck, TransactionRef, Work } from '../../../base/protocol/transaction.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import type {
   AbortCause,

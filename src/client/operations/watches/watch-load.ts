@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { nameOfKey } from '../transactions/transaction-steps.ts'
 import { type LoadHandlers, type LoadSpec, RangeLoader } from './range-loader.ts'
 import { sharedOf, type WatchContext } from './watch-context.ts'

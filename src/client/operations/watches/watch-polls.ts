@@ -5,7 +5,7 @@ import {
   LONG_HOLD_MS,
   SHORT_HOLD_MS,
   type WatchQuery
-} from '../../../base/protocol/watch.ts'
+} from '../../../base/protocol/reads/watch.ts'
 import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 

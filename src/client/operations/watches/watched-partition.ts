@@ -1,8 +1,8 @@
 import type { Random } from '../../../base/platform/random.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
-import type { WatchedChange, WatchPage, WatchVerdict } from '../../../base/protocol/watch.ts'
+import type { WatchedChange, WatchPage, WatchVerdict } from '../../../base/protocol/reads/watch.ts'
 import { formatPosition, type WatchPosition } from './watch-cursor.ts'
 
 const MISS_RETRY_MS = 400

@@ -1,17 +1,17 @@
 import type { Random } from '../../../base/platform/random.ts'
 import { decodeSources, encodeSourcesQuery } from '../../../base/protocol/backup/query.ts'
-import { KEYS } from '../../../base/protocol/get-many.ts'
-import { HISTORY_RANGE } from '../../../base/protocol/history-range.ts'
-import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { LOCK_ENTRY_ID, LOCK_NAME, LOCK_VIEW } from '../../../base/protocol/lock.ts'
-import { encodeMergedScan } from '../../../base/protocol/merged-scan.ts'
+import { LOCK_ENTRY_ID, LOCK_NAME, LOCK_VIEW } from '../../../base/protocol/commands/lock.ts'
 import {
   PESSIMISTIC_LOCK_REQUEST,
   PESSIMISTIC_LOCK_STATUS
-} from '../../../base/protocol/pessimistic-lock.ts'
-import { JOB_IDS, JOB_REQUEST } from '../../../base/protocol/queue.ts'
-import { SCAN_REQUEST } from '../../../base/protocol/scan.ts'
-import { decodeWatchResponse, POSITION } from '../../../base/protocol/watch.ts'
+} from '../../../base/protocol/commit/pessimistic-lock.ts'
+import { HISTORY_RANGE } from '../../../base/protocol/history/range.ts'
+import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
+import { JOB_IDS, JOB_REQUEST } from '../../../base/protocol/queue/jobs.ts'
+import { KEYS } from '../../../base/protocol/reads/get-many.ts'
+import { encodeMergedScan } from '../../../base/protocol/reads/merged-scan.ts'
+import { SCAN_REQUEST } from '../../../base/protocol/reads/scan.ts'
+import { decodeWatchResponse, POSITION } from '../../../base/protocol/reads/watch.ts'
 import { type Call, type CallRule, consistencyOf, NO_NODES } from './call.ts'
 import {
   COMMAND,

@@ -1,9 +1,9 @@
 // The parts from which the rules of calls are built.
 
-import type { Operation } from '../../../base/protocol/command.ts'
+import type { Operation } from '../../../base/protocol/commands/command.ts'
+import { keyOf } from '../../../base/protocol/commands/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { keyOf } from '../../../base/protocol/operations.ts'
-import type { Reply, RequestKind } from '../../../base/protocol/request.ts'
+import type { Reply, RequestKind } from '../../../base/protocol/links/request.ts'
 import { ELECTION_MS } from '../../../base/protocol/timing.ts'
 import type { GroupRoute } from './call.ts'
 import type { CallKind } from './types.ts'

@@ -1,4 +1,4 @@
-import { type DataOperation, valueBytesOf } from '../../../base/protocol/key-operation.ts'
+import { type DataOperation, valueBytesOf } from '../../../base/protocol/keys/operation.ts'
 import { CallLimiter } from './call-limiter.ts'
 import type { CallOperation, Lane, RouterOptions } from './types.ts'
 

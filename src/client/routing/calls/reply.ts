@@ -1,25 +1,29 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { failure } from '../../../base/protocol/errors.ts'
-import { decodeReads } from '../../../base/protocol/get-many.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   type Granted,
   LOCK_RESULTS,
   type LockResult,
   type Lost
-} from '../../../base/protocol/lock.ts'
-import { decodeMergedReply } from '../../../base/protocol/merged-scan.ts'
-import { decodeRead, isKnownExpired, type ObservedExpiry } from '../../../base/protocol/read.ts'
-import type { Reply } from '../../../base/protocol/request.ts'
+} from '../../../base/protocol/commands/lock.ts'
 import {
   isAbort,
   type KeyResult,
   RESULT,
   type Result,
   STORED_RESULT
-} from '../../../base/protocol/result.ts'
-import { SCAN_PAGE, type ScanEntry, type ScanPage } from '../../../base/protocol/scan.ts'
-import type { TransactionRef } from '../../../base/protocol/transaction.ts'
+} from '../../../base/protocol/commands/result.ts'
+import type { TransactionRef } from '../../../base/protocol/commit/transaction.ts'
+import { failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import type { Reply } from '../../../base/protocol/links/request.ts'
+import { decodeReads } from '../../../base/protocol/reads/get-many.ts'
+import { decodeMergedReply } from '../../../base/protocol/reads/merged-scan.ts'
+import {
+  decodeRead,
+  isKnownExpired,
+  type ObservedExpiry
+} from '../../../base/protocol/reads/read.ts'
+import { SCAN_PAGE, type ScanEntry, type ScanPage } from '../../../base/protocol/reads/scan.ts'
 import { type Call, consistencyOf, type GroupRoute, minAppliedOf, OUT_OF_ORDER } from './call.ts'
 import { causeOf, groupOf, resultsOf } from './transaction-plan.ts'
 import type { CallOf, CallOutcome, ObservedGroup, ScannedGroup } from './types.ts'

@@ -1,9 +1,12 @@
+import type { AbortReason, KeyResult, Vote } from '../../../base/protocol/commands/result.ts'
+import type { Work, WorkCheck } from '../../../base/protocol/commit/transaction.ts'
 import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
-import type { DataOperation } from '../../../base/protocol/key-operation.ts'
-import { type RefusedIncrement, refusedIncrement } from '../../../base/protocol/out-of-bounds.ts'
-import { partitionOf } from '../../../base/protocol/partitioning.ts'
-import type { AbortReason, KeyResult, Vote } from '../../../base/protocol/result.ts'
-import type { Work, WorkCheck } from '../../../base/protocol/transaction.ts'
+import type { DataOperation } from '../../../base/protocol/keys/operation.ts'
+import {
+  type RefusedIncrement,
+  refusedIncrement
+} from '../../../base/protocol/keys/out-of-bounds.ts'
+import { partitionOf } from '../../../base/protocol/keys/partitioning.ts'
 
 /** The checks and writes of a transaction in one group. */
 interface PlannedPart extends Work {

@@ -1,8 +1,10 @@
 import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { isOlderVersion, requestSince } from '../../../base/protocol/formats.ts'
-import { FragmentJoiner } from '../../../base/protocol/fragments.ts'
-import { decodeFrame, FRAME, type Frame } from '../../../base/protocol/frame.ts'
+import type { Stamp, StampCarrier } from '../../../base/protocol/history/stamp.ts'
+import type { ClusterId, NodeId } from '../../../base/protocol/ids.ts'
+import { isOlderVersion, requestSince } from '../../../base/protocol/links/formats.ts'
+import { FragmentJoiner } from '../../../base/protocol/links/fragments.ts'
+import { decodeFrame, FRAME, type Frame } from '../../../base/protocol/links/frame.ts'
 import {
   CLIENT_HELLO,
   decodeHello,
@@ -10,8 +12,7 @@ import {
   type Hello,
   isPeerCompatible,
   PROTOCOL_VERSION
-} from '../../../base/protocol/handshake.ts'
-import type { ClusterId, NodeId } from '../../../base/protocol/ids.ts'
+} from '../../../base/protocol/links/handshake.ts'
 import {
   decodeReply,
   encodeCancel,
@@ -19,8 +20,7 @@ import {
   encodeRequest,
   type Reply,
   type Request
-} from '../../../base/protocol/request.ts'
-import type { Stamp, StampCarrier } from '../../../base/protocol/stamp.ts'
+} from '../../../base/protocol/links/request.ts'
 import { DIAL_FAILURES } from '../../../base/transport/errors.ts'
 import type { Link } from '../../../base/transport/transport.ts'
 import { localRejection, type SentRequest } from '../calls/call.ts'

@@ -1,12 +1,12 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import type { Reply, Request } from '../../../base/protocol/request.ts'
+import type { Reply, Request } from '../../../base/protocol/links/request.ts'
 import {
   BATCH_PAGES_MAX,
   decodePageReplies,
   PAGE_REQUESTS,
   type PageReply
-} from '../../../base/protocol/scan-batch.ts'
+} from '../../../base/protocol/reads/scan-batch.ts'
 import type { SentRequest } from '../calls/call.ts'
 
 interface Page {

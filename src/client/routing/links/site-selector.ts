@@ -1,8 +1,8 @@
 import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
-import { announcedHello, type Hello, readHello } from '../../../base/protocol/handshake.ts'
 import type { ClusterId } from '../../../base/protocol/ids.ts'
-import { REPLACED, SITE_STATES } from '../../../base/protocol/site-role.ts'
+import { announcedHello, type Hello, readHello } from '../../../base/protocol/links/handshake.ts'
+import { REPLACED, SITE_STATES } from '../../../base/protocol/links/site-role.ts'
 import type { Link, PeerId, TransportHandlers } from '../../../base/transport/transport.ts'
 import type { RouterTransport, SiteEvents } from '../calls/types.ts'
 

@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { ClusterMap, Placement } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap, Placement } from '../../../base/protocol/cluster/map.ts'
 import { groupName, type LogId, type NodeId } from '../../../base/protocol/ids.ts'
 import type { DamageMarks } from '../../mesh/identity/identity.ts'
 import { combineLosses, lossBeyond, UNKNOWN_LOSS } from '../../raft/loss.ts'

@@ -1,6 +1,6 @@
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
-import { HASH_BYTES, type KeyRecord } from '../../../base/protocol/key-record.ts'
-import { keyAfter } from '../../../base/protocol/scan.ts'
+import { HASH_BYTES, type KeyRecord } from '../../../base/protocol/keys/record.ts'
+import { keyAfter } from '../../../base/protocol/reads/scan.ts'
 import { LEASED_KEYS } from '../../state/keys/lease-index.ts'
 import { isOwnerRow, pageSetOfRow } from '../../state/redis/pages.ts'
 import {

@@ -1,6 +1,6 @@
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import { startsWith } from '../../../base/protocol/bytes.ts'
-import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
+import { HASH_BYTES } from '../../../base/protocol/keys/record.ts'
 import { BackupRows, CUT_ROW, isSavedRow, savedKey } from '../../state/backup/rows.ts'
 import { isPageRow, ownerRowOf } from '../../state/redis/pages.ts'
 import { MultisetHash } from '../../state/rows/multiset-hash.ts'

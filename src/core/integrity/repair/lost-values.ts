@@ -1,6 +1,6 @@
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import { NO_BYTES, unlessMalformed } from '../../../base/protocol/bytes.ts'
-import { decodeRecord, HASH_BYTES, type KeyRecord } from '../../../base/protocol/key-record.ts'
+import { decodeRecord, HASH_BYTES, type KeyRecord } from '../../../base/protocol/keys/record.ts'
 import { encodeRecord } from '../../state/keys/keys.ts'
 import { isPlaceholder, markAsPlaceholder } from '../../state/rows/lost-record.ts'
 import type { LostValue } from '../../state/rows/quarantine.ts'

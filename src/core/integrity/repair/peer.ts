@@ -1,9 +1,9 @@
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import { PAGE_BYTES } from '../../../base/platform/state-store.ts'
-import type { StateEntry } from '../../../base/protocol/node-messages.ts'
-import type { RowQuery, RowReply } from '../../../base/protocol/repair-frames.ts'
+import type { StateEntry } from '../../../base/protocol/links/node-messages.ts'
 import { isIntactRow, isSealedRow } from '../../state/keys/keys.ts'
 import type { FlushedRow, FlushedRows } from '../../storage/cache/flushed-rows.ts'
+import type { RowQuery, RowReply } from '../repair-frames.ts'
 import { encodeHash, hashOfRow, type RowVersion } from './row-hashes.ts'
 
 /** A replica of a partition that answers queries for its rows. */

@@ -1,6 +1,6 @@
 import type { Random } from '../../../base/platform/random.ts'
 import { type GroupId, groupName, type NodeId } from '../../../base/protocol/ids.ts'
-import { keyListFields } from '../../../base/protocol/redaction.ts'
+import { keyListFields } from '../../../base/protocol/keys/redaction.ts'
 import { BACKOFF_MS_MAX, REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { Relays } from '../../mesh/links/relays.ts'
 import type { ReplicaStorage } from '../../replication/maintenance/flusher.ts'

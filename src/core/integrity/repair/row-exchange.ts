@@ -1,7 +1,12 @@
 import type { Timers } from '../../../base/platform/clock.ts'
 import { type Coroutine, runCoroutine, suspend } from '../../../base/platform/coroutine.ts'
-import { FRAME, type Frame } from '../../../base/protocol/frame.ts'
 import type { LogId, NodeId } from '../../../base/protocol/ids.ts'
+import { FRAME, type Frame } from '../../../base/protocol/links/frame.ts'
+import { SLOW_REPLY_MS } from '../../../base/protocol/timing.ts'
+import type { Relays } from '../../mesh/links/relays.ts'
+import type { ReplicaStorage } from '../../replication/maintenance/flusher.ts'
+import { unlessDamaged } from '../../state/rows/damage.ts'
+import { isMetaKey } from '../../state/rows/row-keys.ts'
 import {
   decodeRowQuery,
   decodeRowReply,
@@ -9,12 +14,7 @@ import {
   encodeRowReply,
   type RowQuery,
   type RowReply
-} from '../../../base/protocol/repair-frames.ts'
-import { SLOW_REPLY_MS } from '../../../base/protocol/timing.ts'
-import type { Relays } from '../../mesh/links/relays.ts'
-import type { ReplicaStorage } from '../../replication/maintenance/flusher.ts'
-import { unlessDamaged } from '../../state/rows/damage.ts'
-import { isMetaKey } from '../../state/rows/row-keys.ts'
+} from '../repair-frames.ts'
 import { localPeer } from './peer.ts'
 
 /** A node's time limit doubles whenever a reply comes too late, as on a thin link. */

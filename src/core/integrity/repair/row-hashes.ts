@@ -1,4 +1,4 @@
-import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
+import { HASH_BYTES } from '../../../base/protocol/keys/record.ts'
 import { hashOfBackupRow } from '../../state/backup/rows.ts'
 import { hashOfBlock } from '../../state/history/rows.ts'
 import { isIntactRow, isSealedRow } from '../../state/keys/keys.ts'

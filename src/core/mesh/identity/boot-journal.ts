@@ -7,8 +7,8 @@ import {
   utf8,
   utf8Text
 } from '../../../base/protocol/bytes.ts'
-import type { Boot } from '../../../base/protocol/handshake.ts'
 import type { StoreId } from '../../../base/protocol/ids.ts'
+import type { Boot } from '../../../base/protocol/links/handshake.ts'
 import { checksum } from '../../storage/log/log-records.ts'
 
 /** A boot of the node whose data directory has this id. */

@@ -5,8 +5,7 @@ import {
   type ClusterMap,
   decodeClusterMap,
   encodeClusterMap
-} from '../../../base/protocol/cluster-map.ts'
-import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
+} from '../../../base/protocol/cluster/map.ts'
 import {
   type ClusterId,
   type GroupId,
@@ -15,6 +14,7 @@ import {
   type NodeId,
   type StoreId
 } from '../../../base/protocol/ids.ts'
+import { PROTOCOL_VERSION } from '../../../base/protocol/links/handshake.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 import { KEEP_DIRECTORY } from '../../storage/errors.ts'
 import { WRITTEN_VERSION_MIN } from '../../storage/layout/store-keys.ts'

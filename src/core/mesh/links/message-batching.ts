@@ -1,5 +1,6 @@
-import { encodeFrame, FRAME } from '../../../base/protocol/frame.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
+import { encodeFrame, FRAME } from '../../../base/protocol/links/frame.ts'
 import {
   CLOSE_REQUEST,
   CONFIRM,
@@ -9,8 +10,7 @@ import {
   INDEX_REPLIES,
   type IndexQuery,
   type IndexReply
-} from '../../../base/protocol/node-messages.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
+} from '../../../base/protocol/links/node-messages.ts'
 import type { Channel } from '../../../base/transport/transport.ts'
 import { encodeGroupMessages, type GroupMessage, headBytesMax } from '../../raft/codec.ts'
 import type { Message } from '../../raft/types.ts'

@@ -1,5 +1,4 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { decodeFrame, FRAME, type Frame, type Parts } from '../../../base/protocol/frame.ts'
 import {
   decodeEnvelope,
   encodeDelayNotice,
@@ -7,6 +6,7 @@ import {
   isDelayNotice
 } from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { decodeFrame, FRAME, type Frame, type Parts } from '../../../base/protocol/links/frame.ts'
 import { QUICK_RETRY_MS } from '../../../base/protocol/timing.ts'
 import { type Channel, quickerChannel } from '../../../base/transport/transport.ts'
 import { mayForward } from '../../runtime/local-client.ts'

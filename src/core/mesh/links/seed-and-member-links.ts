@@ -1,6 +1,6 @@
 import type { Random } from '../../../base/platform/random.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { KnownPeer } from '../../../base/protocol/node-messages.ts'
+import type { KnownPeer } from '../../../base/protocol/links/node-messages.ts'
 import { ABSENT_MS, REDIAL_MS, ROUND_TRIP_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { DialFailure, Link, PeerId, Transport } from '../../../base/transport/transport.ts'
 

@@ -1,4 +1,4 @@
-import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster/map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { candidateNodes } from '../../state/cluster-map/cluster.ts'
 

@@ -1,6 +1,4 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Frame } from '../../../base/protocol/frame.ts'
-import type { Hello } from '../../../base/protocol/handshake.ts'
 import {
   decodeBootQuery,
   decodeBootReply,
@@ -8,6 +6,8 @@ import {
   encodeBootReply
 } from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { Frame } from '../../../base/protocol/links/frame.ts'
+import type { Hello } from '../../../base/protocol/links/handshake.ts'
 import { REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { LinkTimes } from '../../replication/time/link-times.ts'
 import type { FrameHandlers, Part } from '../../runtime/part.ts'

@@ -1,6 +1,6 @@
 import { type Disk, readFile } from '../../../base/platform/disk.ts'
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { type ClusterId, isYounger } from '../../../base/protocol/ids.ts'
 import { UnusableData } from '../../runtime/unusable-data.ts'
 

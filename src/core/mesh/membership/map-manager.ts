@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { RestorableFile } from '../../../base/platform/disk.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { ClusterId } from '../../../base/protocol/ids.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'

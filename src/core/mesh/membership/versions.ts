@@ -1,12 +1,12 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { Command } from '../../../base/protocol/command.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { Command } from '../../../base/protocol/commands/command.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
 import {
   commandSince,
   isOlderVersion,
   upgradeRequiredMessage
-} from '../../../base/protocol/formats.ts'
-import { SERVED_VERSION_MIN } from '../../../base/protocol/handshake.ts'
-import type { NodeId } from '../../../base/protocol/ids.ts'
+} from '../../../base/protocol/links/formats.ts'
+import { SERVED_VERSION_MIN } from '../../../base/protocol/links/handshake.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 
 interface VersionsDeps {

@@ -1,16 +1,16 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { PlacementChange } from '../../../base/protocol/cluster-operation.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { PlacementChange } from '../../../base/protocol/cluster/operation.ts'
 import {
   type Corrected,
   clockOffsetOf,
   DATE_TOLERANCE_MS,
   isSameOffset,
   withCorrection
-} from '../../../base/protocol/dates.ts'
+} from '../../../base/protocol/history/dates.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import type { Status } from '../../../base/protocol/node-messages.ts'
+import type { Status } from '../../../base/protocol/links/node-messages.ts'
 import { STATUS_MS, UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
 import type { ClusterClock } from './cluster-clock.ts'
 
@@ -38,7 +38,7 @@ interface CalendarDeps {
 
 /**
  * The date on this node: what the wall clocks of a majority of the machines show. It is cluster
- * time plus an offset, which the cluster map records; see base/protocol/dates.ts. Until the map has
+ * time plus an offset, which the cluster map records; see base/protocol/history/dates.ts. Until the map has
  * a new offset, the node uses the one that it has measured. While no majority agrees, the offset
  * stays as it is.
  */

@@ -1,11 +1,11 @@
 import type { Clock } from '../../../base/platform/clock.ts'
+import type { StampCarrier } from '../../../base/protocol/history/stamp.ts'
 import {
   CLOCK_QUERY,
   decodeClockReply,
   encodeClockReply,
   type Status
-} from '../../../base/protocol/node-messages.ts'
-import type { StampCarrier } from '../../../base/protocol/stamp.ts'
+} from '../../../base/protocol/links/node-messages.ts'
 import { TICK_MS } from '../../../base/protocol/timing.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { FrameHandlers, Part } from '../../runtime/part.ts'

@@ -1,7 +1,7 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import type { ClockReply } from '../../../base/protocol/node-messages.ts'
+import type { ClockReply } from '../../../base/protocol/links/node-messages.ts'
 import { DEAD_LINK_MS, SKEW_MS_MAX, STATUS_MS } from '../../../base/protocol/timing.ts'
 import type { TrustedClock } from '../../replication/time/group-clock.ts'
 import {

@@ -1,7 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
-import { hash64 } from '../../../base/protocol/partitioning.ts'
+import { hash64 } from '../../../base/protocol/keys/partitioning.ts'
 
 const POINTS_PER_WEIGHT = 128
 /** Bounds the time to build a ring. The planner gives a heavier node its share regardless. */

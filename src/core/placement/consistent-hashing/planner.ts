@@ -1,5 +1,5 @@
 import { assert } from '../../../base/platform/assert.ts'
-import type { ClusterSettings } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterSettings } from '../../../base/protocol/cluster/map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import {
   Assignment,

@@ -1,4 +1,4 @@
-import type { ClusterSettings } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterSettings } from '../../../base/protocol/cluster/map.ts'
 import type { PlannedNode } from './balancing.ts'
 import { inRingOrder } from './hash-ring.ts'
 import type { Layout } from './layout.ts'

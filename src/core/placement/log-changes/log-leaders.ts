@@ -1,6 +1,6 @@
-import { type ClusterMap, hasPreferences } from '../../../base/protocol/cluster-map.ts'
+import { nodesInLeaderZones } from '../../../base/protocol/cluster/log-placement.ts'
+import { type ClusterMap, hasPreferences } from '../../../base/protocol/cluster/map.ts'
 import type { LogId, NodeId } from '../../../base/protocol/ids.ts'
-import { nodesInLeaderZones } from '../../../base/protocol/log-placement.ts'
 import { settingOf } from '../../../base/protocol/settings/values.ts'
 import { keyOf } from '../consistent-hashing/layout.ts'
 import { machinesOf } from '../consistent-hashing/planner.ts'

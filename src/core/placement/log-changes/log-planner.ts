@@ -1,12 +1,12 @@
 import { sumOf } from '../../../base/platform/sum.ts'
-import type { ClusterMap, Member, Placement } from '../../../base/protocol/cluster-map.ts'
-import type { Merge, PlacementTarget, Split } from '../../../base/protocol/cluster-operation.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   changingLogs,
   nodesInLeaderZones,
   placementOf
-} from '../../../base/protocol/log-placement.ts'
+} from '../../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap, Member, Placement } from '../../../base/protocol/cluster/map.ts'
+import type { Merge, PlacementTarget, Split } from '../../../base/protocol/cluster/operation.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { settingOf, splitSizeOf } from '../../../base/protocol/settings/values.ts'
 import { withMembersOfHosts } from '../../state/cluster-map/cluster-logs.ts'
 import { keyOf } from '../consistent-hashing/layout.ts'

@@ -1,7 +1,7 @@
 import { sum } from '../../../base/platform/sum.ts'
-import { SIZE_PRECISION_BYTES } from '../../../base/protocol/balance.ts'
-import type { ClusterMap, Placement } from '../../../base/protocol/cluster-map.ts'
-import type { LogReport } from '../../../base/protocol/cluster-operation.ts'
+import { SIZE_PRECISION_BYTES } from '../../../base/protocol/cluster/balance.ts'
+import type { ClusterMap, Placement } from '../../../base/protocol/cluster/map.ts'
+import type { LogReport } from '../../../base/protocol/cluster/operation.ts'
 import { type GroupId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { SETTINGS } from '../../../base/protocol/settings/table.ts'
 import {

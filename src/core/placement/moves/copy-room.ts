@@ -1,6 +1,7 @@
 import { sum } from '../../../base/platform/sum.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { PlacementTarget } from '../../../base/protocol/cluster-operation.ts'
+import { logOf, placementOf } from '../../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { PlacementTarget } from '../../../base/protocol/cluster/operation.ts'
 import {
   type GroupId,
   type LogId,
@@ -8,7 +9,6 @@ import {
   partitionOfGroup,
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
-import { logOf, placementOf } from '../../../base/protocol/log-placement.ts'
 import { STATUS_MS } from '../../../base/protocol/timing.ts'
 import type { ClusterHealth } from '../cluster-health.ts'
 

@@ -1,4 +1,4 @@
-import type { Member } from '../../../base/protocol/cluster-map.ts'
+import type { Member } from '../../../base/protocol/cluster/map.ts'
 import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { ProgressView } from '../../raft/progress.ts'
 import type { Configuration, Index } from '../../raft/types.ts'

@@ -1,4 +1,4 @@
-import type { Member } from '../../../base/protocol/cluster-map.ts'
+import type { Member } from '../../../base/protocol/cluster/map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { enterJoint, leaveJoint } from '../../raft/configuration.ts'
 import { isMajority } from '../../raft/quorum.ts'

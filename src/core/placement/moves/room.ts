@@ -1,6 +1,6 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { logOf } from '../../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { logOf } from '../../../base/protocol/log-placement.ts'
 import type { ClusterHealth } from '../cluster-health.ts'
 
 export type RoomReports = Pick<ClusterHealth, 'roomBytesOf' | 'votersInMove'>

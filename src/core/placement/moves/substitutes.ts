@@ -1,6 +1,6 @@
-import type { ClusterMap, Placement } from '../../../base/protocol/cluster-map.ts'
+import { logOf } from '../../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap, Placement } from '../../../base/protocol/cluster/map.ts'
 import { type LogId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { logOf } from '../../../base/protocol/log-placement.ts'
 import { BACKOFF_MS_MAX } from '../../../base/protocol/timing.ts'
 import { candidateNodes } from '../../state/cluster-map/cluster.ts'
 import type { ClusterHealth } from '../cluster-health.ts'

@@ -1,5 +1,5 @@
 import { sum } from '../../../base/platform/sum.ts'
-import { type Balance, SIZE_PRECISION_BYTES } from '../../../base/protocol/balance.ts'
+import { type Balance, SIZE_PRECISION_BYTES } from '../../../base/protocol/cluster/balance.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Layout } from '../consistent-hashing/layout.ts'
 import type { PlanInput } from '../consistent-hashing/planner.ts'

@@ -1,6 +1,6 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import { sum } from '../../../base/platform/sum.ts'
-import { SIZE_PRECISION_BYTES } from '../../../base/protocol/balance.ts'
+import { SIZE_PRECISION_BYTES } from '../../../base/protocol/cluster/balance.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { keyOf, type Layout, type NodeSet } from '../consistent-hashing/layout.ts'
 import { interleaved } from '../sets/set-matching.ts'

@@ -2,11 +2,11 @@
 
 import { sum } from '../../../base/platform/sum.ts'
 import { formatRoundedDuration, formatRoundedSize } from '../../../base/platform/units.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
-import { describeOffset } from '../../../base/protocol/dates.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
 import { SAFEGUARDS, type Safeguard } from '../../../base/protocol/health/access.ts'
 import { type Delay, type DelayCause, isBlocked } from '../../../base/protocol/health/delays.ts'
 import type { FullTable, SharedTable } from '../../../base/protocol/health/full-tables.ts'
+import { describeOffset } from '../../../base/protocol/history/dates.ts'
 import { groupName, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { DelayStatus, NodeStatus, Warning } from '../../../base/protocol/inspection/api.ts'
 import { candidateNodes } from '../../state/cluster-map/cluster.ts'

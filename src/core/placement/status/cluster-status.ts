@@ -1,13 +1,13 @@
-import type { Placement } from '../../../base/protocol/cluster-map.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
-import { dateOf } from '../../../base/protocol/dates.ts'
+import { logOf } from '../../../base/protocol/cluster/log-placement.ts'
+import type { Placement } from '../../../base/protocol/cluster/map.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
+import { dateOf } from '../../../base/protocol/history/dates.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type {
   ClusterStatus,
   GroupStatus,
   NodeStatus
 } from '../../../base/protocol/inspection/api.ts'
-import { logOf } from '../../../base/protocol/log-placement.ts'
 import { settingsOf } from '../../../base/protocol/settings/values.ts'
 import { candidateNodes } from '../../state/cluster-map/cluster.ts'
 import { systemReplicas } from '../consistent-hashing/planner.ts'

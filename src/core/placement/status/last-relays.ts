@@ -1,5 +1,5 @@
-import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import type { ClusterChange } from '../../../base/protocol/cluster/operation.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import { Majorities } from './majorities.ts'
 

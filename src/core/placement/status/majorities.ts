@@ -1,8 +1,8 @@
-import type { NodeRecord, Placement } from '../../../base/protocol/cluster-map.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import { logOf } from '../../../base/protocol/cluster/log-placement.ts'
+import type { NodeRecord, Placement } from '../../../base/protocol/cluster/map.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
 import type { VotingNodes } from '../../../base/protocol/health/report.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import { logOf } from '../../../base/protocol/log-placement.ts'
 import { majority } from '../../raft/quorum.ts'
 
 /** Answers from a view which replicas can contribute to a majority of their group. */

@@ -1,13 +1,13 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { sum } from '../../../base/platform/sum.ts'
 import { formatRoundedSize } from '../../../base/platform/units.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type {
   ClusterChange,
   OperatorChange,
   PlacementStatus
-} from '../../../base/protocol/cluster-operation.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+} from '../../../base/protocol/cluster/operation.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { type NodeId, partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { parseRejection } from '../../../client/operations/cluster/cluster-admin.ts'

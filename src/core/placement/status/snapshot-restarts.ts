@@ -1,7 +1,7 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { placementOf } from '../../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { SnapshotTransfer } from '../../../base/protocol/health/report.ts'
 import type { LogId, NodeId } from '../../../base/protocol/ids.ts'
-import { placementOf } from '../../../base/protocol/log-placement.ts'
 
 /** One restart is normal, for example after a change of leaders. */
 const RESTARTS_MIN = 2

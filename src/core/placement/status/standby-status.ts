@@ -1,4 +1,4 @@
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
 import { type GroupId, groupOfPartition, type NodeId } from '../../../base/protocol/ids.ts'
 import type { StandbyStatus } from '../../../base/protocol/inspection/api.ts'
 

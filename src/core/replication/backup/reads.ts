@@ -8,9 +8,9 @@ import {
   type ScanRowsQuery
 } from '../../../base/protocol/backup/query.ts'
 import { startsWith } from '../../../base/protocol/bytes.ts'
+import { MOMENT_DROPPED } from '../../../base/protocol/history/moment.ts'
 import { groupName } from '../../../base/protocol/ids.ts'
-import { decodeRecord } from '../../../base/protocol/key-record.ts'
-import { MOMENT_DROPPED } from '../../../base/protocol/moment.ts'
+import { decodeRecord } from '../../../base/protocol/keys/record.ts'
 import { coversPages } from '../../state/backup/backups.ts'
 import { canRewind } from '../../state/backup/rewind.ts'
 import { type OpenBackup, savedKey } from '../../state/backup/rows.ts'

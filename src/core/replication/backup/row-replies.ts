@@ -7,9 +7,9 @@ import {
   type Version
 } from '../../../base/protocol/backup/query.ts'
 import { compareBytes, concatBytes } from '../../../base/protocol/bytes.ts'
-import { decodeRecord, HASH_BYTES } from '../../../base/protocol/key-record.ts'
+import { decodeRecord, HASH_BYTES } from '../../../base/protocol/keys/record.ts'
+import { keyAfter, spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
 import { pageSetBytes } from '../../../base/protocol/redis/pages.ts'
-import { keyAfter, spanOfPrefix } from '../../../base/protocol/scan.ts'
 import type { Backups } from '../../state/backup/backups.ts'
 import {
   decodeSavedRow,

@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
+import type { LockCheckpoint, LockExpiry, LockName } from '../../../base/protocol/commands/lock.ts'
 import { LOCK_BATCH_MAX } from '../../../base/protocol/limits.ts'
-import type { LockCheckpoint, LockExpiry, LockName } from '../../../base/protocol/lock.ts'
 import { QUICK_RETRY_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import type { LockEntry } from '../../state/locks/locks.ts'
 

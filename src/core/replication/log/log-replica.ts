@@ -1,8 +1,8 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Placement } from '../../../base/protocol/cluster-map.ts'
-import { decodeCommand } from '../../../base/protocol/command.ts'
-import { isServedVersion } from '../../../base/protocol/handshake.ts'
+import type { LogChange } from '../../../base/protocol/cluster/log-change.ts'
+import type { Placement } from '../../../base/protocol/cluster/map.ts'
+import { decodeCommand } from '../../../base/protocol/commands/command.ts'
 import {
   type GroupId,
   groupName,
@@ -11,7 +11,7 @@ import {
   type ReplicaId,
   SYSTEM_GROUP
 } from '../../../base/protocol/ids.ts'
-import type { LogChange } from '../../../base/protocol/log-change.ts'
+import { isServedVersion } from '../../../base/protocol/links/handshake.ts'
 import {
   ELECTION_TICKS,
   LOCAL_COMMIT_MS,

@@ -1,4 +1,4 @@
-import type { Placement } from '../../../base/protocol/cluster-map.ts'
+import type { Placement } from '../../../base/protocol/cluster/map.ts'
 import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import type { Raft } from '../../raft/raft.ts'
 

@@ -1,6 +1,6 @@
 import { LruMap } from '../../../base/platform/lru-map.ts'
 import { type GroupId, groupName, type NodeId } from '../../../base/protocol/ids.ts'
-import type { DigestClaim } from '../../../base/protocol/node-messages.ts'
+import type { DigestClaim } from '../../../base/protocol/links/node-messages.ts'
 import type { Index } from '../../raft/types.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
 import type { Replica } from '../replica.ts'

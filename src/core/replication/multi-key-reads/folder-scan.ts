@@ -1,6 +1,6 @@
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import type { Folders, GroupEntry, MergedPage } from '../../../base/protocol/merged-scan.ts'
-import { type ScanRequest, spanOfPrefix } from '../../../base/protocol/scan.ts'
+import type { Folders, GroupEntry, MergedPage } from '../../../base/protocol/reads/merged-scan.ts'
+import { type ScanRequest, spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
 import { keyText } from '../../state/rows/row-keys.ts'
 import { type MergedScan, REPLY_BYTES_MAX } from './merged-scan.ts'
 

@@ -1,23 +1,30 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { compareBytes, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
-import { decodeRecord } from '../../../base/protocol/key-record.ts'
-import { decodeMergedScan, type MergedScanRequest } from '../../../base/protocol/merged-scan.ts'
-import { decodeRead, mergeExpiries, type ObservedExpiry } from '../../../base/protocol/read.ts'
-import type { Consistency, Request } from '../../../base/protocol/request.ts'
+import type { AnchoredTransaction } from '../../../base/protocol/commit/transaction.ts'
+import { decodeRecord } from '../../../base/protocol/keys/record.ts'
+import type { Consistency, Request } from '../../../base/protocol/links/request.ts'
+import {
+  decodeMergedScan,
+  type MergedScanRequest
+} from '../../../base/protocol/reads/merged-scan.ts'
+import {
+  decodeRead,
+  mergeExpiries,
+  type ObservedExpiry
+} from '../../../base/protocol/reads/read.ts'
 import {
   type KeySpan,
   keyAfter,
   SCAN_PAGE,
   type ScanEntry,
   type ScanRequest
-} from '../../../base/protocol/scan.ts'
+} from '../../../base/protocol/reads/scan.ts'
 import {
   encodePageReplies,
   PAGE_REQUESTS,
   type PageReply
-} from '../../../base/protocol/scan-batch.ts'
-import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
-import { isWithin } from '../../../base/protocol/watch.ts'
+} from '../../../base/protocol/reads/scan-batch.ts'
+import { isWithin } from '../../../base/protocol/reads/watch.ts'
 import type { Index } from '../../raft/types.ts'
 import type { ExpiredRuns } from '../../state/keys/expired-runs.ts'
 import { hasShortHeader, withoutValue } from '../../state/keys/keys.ts'

@@ -1,10 +1,10 @@
-import type { KeyRecord } from '../../../base/protocol/key-record.ts'
 import {
   ANY_HOLDER,
   comparePriorities,
   type Priority
-} from '../../../base/protocol/pessimistic-lock.ts'
-import type { Work } from '../../../base/protocol/transaction.ts'
+} from '../../../base/protocol/commit/pessimistic-lock.ts'
+import type { Work } from '../../../base/protocol/commit/transaction.ts'
+import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import { keyText } from '../../state/rows/row-keys.ts'
 import type { HeldSet } from './claims.ts'

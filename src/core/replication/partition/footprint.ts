@@ -1,6 +1,6 @@
-import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
-import type { KeySpan } from '../../../base/protocol/scan.ts'
-import type { Work } from '../../../base/protocol/transaction.ts'
+import type { PessimisticLock } from '../../../base/protocol/commit/pessimistic-lock.ts'
+import type { Work } from '../../../base/protocol/commit/transaction.ts'
+import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import { keyText } from '../../state/rows/row-keys.ts'
 
 /** The keys and ranges that a pessimistic lock or a command uses in one group, as `keyText`. */

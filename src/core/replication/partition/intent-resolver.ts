@@ -1,5 +1,5 @@
+import type { AnchoredTransaction } from '../../../base/protocol/commit/transaction.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { AnchoredTransaction } from '../../../base/protocol/transaction.ts'
 
 /**
  * `unknown` means that the group that decides the transaction has no record of it or did not reply.

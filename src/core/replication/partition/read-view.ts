@@ -1,6 +1,6 @@
 import { assert } from '../../../base/platform/assert.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { KeyRecord } from '../../../base/protocol/key-record.ts'
+import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import { sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
 import type { Index } from '../../raft/types.ts'

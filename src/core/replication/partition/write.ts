@@ -1,5 +1,5 @@
-import type { Command } from '../../../base/protocol/command.ts'
-import type { Result } from '../../../base/protocol/result.ts'
+import type { Command } from '../../../base/protocol/commands/command.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
 import type { Responder } from '../replies.ts'
 
 /** A command on its way into a log. It is decoded once, however often it has to wait. */

@@ -1,5 +1,5 @@
 import { unreachable } from '../../../base/platform/assert.ts'
-import type { Member } from '../../../base/protocol/cluster-map.ts'
+import type { Member } from '../../../base/protocol/cluster/map.ts'
 import type { NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Configuration } from '../../raft/types.ts'

@@ -1,10 +1,10 @@
 import type { PageEntry } from '../../../base/platform/state-store.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { GROUPS_MAX } from '../../../base/protocol/cluster-map.ts'
+import { GROUPS } from '../../../base/protocol/cluster/log-change.ts'
+import { GROUPS_MAX } from '../../../base/protocol/cluster/map.ts'
+import { u8, varint } from '../../../base/protocol/encoding/layout.ts'
+import { struct } from '../../../base/protocol/encoding/struct.ts'
 import { type GroupId, type LogId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { u8, varint } from '../../../base/protocol/layout/layout.ts'
-import { struct } from '../../../base/protocol/layout/struct.ts'
-import { GROUPS } from '../../../base/protocol/log-change.ts'
 import {
   decodeConfiguration,
   decodeSnapshotMetadata,

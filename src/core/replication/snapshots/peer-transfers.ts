@@ -1,7 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { sum } from '../../../base/platform/sum.ts'
-import { SIZE_PRECISION_BYTES } from '../../../base/protocol/balance.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { SIZE_PRECISION_BYTES } from '../../../base/protocol/cluster/balance.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { HealthReport, TransferProgress } from '../../../base/protocol/health/report.ts'
 import {
   type LogId,
@@ -9,7 +9,7 @@ import {
   partitionOfGroup,
   type ReplicaId
 } from '../../../base/protocol/ids.ts'
-import { SNAPSHOT_ORDER } from '../../../base/protocol/node-messages.ts'
+import { SNAPSHOT_ORDER } from '../../../base/protocol/links/node-messages.ts'
 import {
   ABSENT_MS,
   LOCAL_COMMIT_MS,

@@ -4,7 +4,7 @@ import {
   decodeStatePage,
   type SnapshotChunk,
   type StateEntry
-} from '../../../base/protocol/node-messages.ts'
+} from '../../../base/protocol/links/node-messages.ts'
 import type { SnapshotWriter } from '../../storage/write-back-cache.ts'
 import { type Manifest, SnapshotCheck } from './manifest.ts'
 

@@ -7,7 +7,7 @@ import {
   encodeSnapshotChunk,
   encodeStatePage,
   type SnapshotReply
-} from '../../../base/protocol/node-messages.ts'
+} from '../../../base/protocol/links/node-messages.ts'
 import { ABSENT_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import type { Term } from '../../raft/types.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'

@@ -1,4 +1,4 @@
-import type { Boundary } from '../../../base/protocol/history-operation.ts'
+import type { Boundary } from '../../../base/protocol/history/operation.ts'
 import type { PartitionHistory } from '../../state/history/partition-history.ts'
 
 // Finds the first block to keep in a history. Reads few blocks, and throws StateDamaged.

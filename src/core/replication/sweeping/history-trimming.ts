@@ -1,5 +1,5 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { HistoryOperation } from '../../../base/protocol/history-operation.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { HistoryOperation } from '../../../base/protocol/history/operation.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { settingOf } from '../../../base/protocol/settings/values.ts'
 import { type PartitionHistory, TRIM_ROWS_MAX } from '../../state/history/partition-history.ts'

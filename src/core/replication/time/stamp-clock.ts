@@ -1,12 +1,12 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import { settingOf } from '../../../base/protocol/settings/values.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import {
   STAMP_LEAD_MS_MAX,
   type Stamp,
   type StampCarrier,
   stampAfter,
   stampAt
-} from '../../../base/protocol/stamp.ts'
+} from '../../../base/protocol/history/stamp.ts'
+import { settingOf } from '../../../base/protocol/settings/values.ts'
 import type { EntryHead } from '../../state/log/log-entry.ts'
 import type { TrustedClock } from './group-clock.ts'
 

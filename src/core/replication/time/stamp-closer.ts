@@ -1,7 +1,7 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { Responder } from '../replies.ts'
 import type { StampClock } from './stamp-clock.ts'
 

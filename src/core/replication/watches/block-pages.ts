@@ -1,6 +1,6 @@
-import { headOfBlock } from '../../../base/protocol/history-block.ts'
+import { headOfBlock } from '../../../base/protocol/history/block.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import { VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
 import {
   bytesOfChange,
   type GroupPosition,
@@ -8,7 +8,7 @@ import {
   type WatchPage,
   type WatchQuery,
   type WatchVerdict
-} from '../../../base/protocol/watch.ts'
+} from '../../../base/protocol/reads/watch.ts'
 import type { PartitionHistory } from '../../state/history/partition-history.ts'
 import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import type { Replica } from '../replica.ts'

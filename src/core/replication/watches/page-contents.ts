@@ -1,5 +1,5 @@
-import type { RecordedKey } from '../../../base/protocol/history-block.ts'
-import { decodeRecord, type KeyRecord } from '../../../base/protocol/key-record.ts'
+import type { RecordedKey } from '../../../base/protocol/history/block.ts'
+import { decodeRecord, type KeyRecord } from '../../../base/protocol/keys/record.ts'
 import {
   bytesOfChange,
   type ChangeDetails,
@@ -8,7 +8,7 @@ import {
   type WatchedChange,
   type WatchedRecord,
   type WatchQuery
-} from '../../../base/protocol/watch.ts'
+} from '../../../base/protocol/reads/watch.ts'
 import { changedKey, changedRecord } from '../../state/keys/keys.ts'
 import { isPlaceholder } from '../../state/rows/lost-record.ts'
 import type { StampedChange } from './recent-changes.ts'

@@ -1,7 +1,7 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import { free } from '../../../base/platform/large-buffers.ts'
-import type { KeyChange } from '../../../base/protocol/key-record.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
+import type { KeyChange } from '../../../base/protocol/keys/record.ts'
 
 export interface StampedChange extends KeyChange {
   readonly stamp: Stamp

@@ -1,4 +1,4 @@
-import { encodeWatchResponse, type WatchPage } from '../../../base/protocol/watch.ts'
+import { encodeWatchResponse, type WatchPage } from '../../../base/protocol/reads/watch.ts'
 
 /** A smaller response costs less to encode than to compare. */
 const REUSED_BYTES_MIN = 16 * 1024

@@ -9,7 +9,7 @@ import {
   type WatchPage,
   type WatchQuery,
   type WatchVerdict
-} from '../../../base/protocol/watch.ts'
+} from '../../../base/protocol/reads/watch.ts'
 import type { HistoryRate } from '../../auth/history-rate.ts'
 import { changedKey } from '../../state/keys/keys.ts'
 import { resultUnlessDamaged } from '../../state/rows/damage.ts'

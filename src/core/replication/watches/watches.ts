@@ -2,13 +2,12 @@ import type { TimeDeps } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { KeyChange } from '../../../base/protocol/key-record.ts'
+import type { KeyChange } from '../../../base/protocol/keys/record.ts'
 import { COMMAND_BYTES_MAX, LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
-import { ONLY_THIS_REQUEST } from '../../../base/protocol/rejection-reason.ts'
-import type { KeySpan } from '../../../base/protocol/scan.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
-import { DEAD_LINK_MS, QUICK_RETRY_MS } from '../../../base/protocol/timing.ts'
+import { ONLY_THIS_REQUEST } from '../../../base/protocol/links/rejection-reason.ts'
+import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import {
   bytesOfChange,
   decodeWatchQuery,
@@ -17,7 +16,8 @@ import {
   SHORT_HOLD_MS,
   type WatchPage,
   type WatchQuery
-} from '../../../base/protocol/watch.ts'
+} from '../../../base/protocol/reads/watch.ts'
+import { DEAD_LINK_MS, QUICK_RETRY_MS } from '../../../base/protocol/timing.ts'
 import { changedKey } from '../../state/keys/keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import { IntervalTree } from '../../storage/structures/interval-tree.ts'

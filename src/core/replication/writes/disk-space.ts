@@ -1,12 +1,17 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { formatRoundedSize } from '../../../base/platform/units.ts'
+import { isSealBarrier } from '../../../base/protocol/backup/seal.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
-import { type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
+import { type Operation, operationTypeOf } from '../../../base/protocol/commands/command.ts'
+import {
+  partsOf,
+  type Space,
+  singleWriteOf,
+  spaceOf
+} from '../../../base/protocol/commands/operations.ts'
 import type { Shortfall } from '../../../base/protocol/health/space.ts'
 import { type GroupId, type LogId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { type DiskLevel, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import { partsOf, type Space, singleWriteOf, spaceOf } from '../../../base/protocol/operations.ts'
-import { isSealBarrier } from '../../../base/protocol/seal.ts'
 import { TICK_MS } from '../../../base/protocol/timing.ts'
 import { holdsForMajority } from '../../raft/quorum.ts'
 import type { Configuration, Entry, Message } from '../../raft/types.ts'

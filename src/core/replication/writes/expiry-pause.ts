@@ -1,4 +1,4 @@
-import type { Operation } from '../../../base/protocol/command.ts'
+import type { Operation } from '../../../base/protocol/commands/command.ts'
 import type { HeldRequests } from '../partition/held-requests.ts'
 
 /**

@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { operationTypeOf } from '../../../base/protocol/command.ts'
+import { operationTypeOf } from '../../../base/protocol/commands/command.ts'
 import type { Entry, Message } from '../../raft/types.ts'
 import { decodeBody } from '../../state/log/log-entry.ts'
 import type { LogPort } from '../partition/replica-port.ts'

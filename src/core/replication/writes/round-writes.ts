@@ -1,16 +1,24 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { type Command, encodeCommand, operationBytes } from '../../../base/protocol/command.ts'
-import { originOf } from '../../../base/protocol/origin.ts'
-import type { AbortReason } from '../../../base/protocol/result.ts'
+import {
+  type Command,
+  encodeCommand,
+  operationBytes
+} from '../../../base/protocol/commands/command.ts'
+import type { AbortReason } from '../../../base/protocol/commands/result.ts'
 import {
   type Chain,
   isRoundStep,
   type Member,
   type RoundStep,
   type RoundStepOf
-} from '../../../base/protocol/round-steps.ts'
-import { keysOfWork, type Part, type TransactionId } from '../../../base/protocol/transaction.ts'
+} from '../../../base/protocol/commit/round-steps.ts'
+import {
+  keysOfWork,
+  type Part,
+  type TransactionId
+} from '../../../base/protocol/commit/transaction.ts'
+import { originOf } from '../../../base/protocol/keys/origin.ts'
 import { BLOCKED } from '../../state/two-phase-commit/dry-run.ts'
 import { type Obstacle, obstacleOf } from '../partition/obstacles.ts'
 import type { Write } from '../partition/write.ts'

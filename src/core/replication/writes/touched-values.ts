@@ -1,6 +1,6 @@
-import type { Command, Operation } from '../../../base/protocol/command.ts'
+import type { Command, Operation } from '../../../base/protocol/commands/command.ts'
+import { partsOf } from '../../../base/protocol/commands/operations.ts'
 import { TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import { partsOf } from '../../../base/protocol/operations.ts'
 import type { LogState } from '../../state/log-state.ts'
 import { type ReplyContent, rejected } from '../replies.ts'
 import { storedBytes, type WrittenPartition } from './write-cost.ts'

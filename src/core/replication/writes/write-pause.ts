@@ -1,4 +1,4 @@
-import type { Operation } from '../../../base/protocol/command.ts'
+import type { Operation } from '../../../base/protocol/commands/command.ts'
 import { REQUEST_DELAY_MS_MAX } from '../../../base/protocol/timing.ts'
 import type { HeldRequests } from '../partition/held-requests.ts'
 

@@ -1,7 +1,7 @@
 import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { equalBytes, utf8Text } from '../../../base/protocol/bytes.ts'
-import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../base/protocol/handshake.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
+import { CLIENT_HELLO, decodeHello, encodeHello } from '../../../base/protocol/links/handshake.ts'
 import { REPLY_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import type {
   Link,

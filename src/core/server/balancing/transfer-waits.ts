@@ -1,5 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Request } from '../../../base/protocol/request.ts'
+import type { Request } from '../../../base/protocol/links/request.ts'
 import type { Replica } from '../../replication/replica.ts'
 
 /**

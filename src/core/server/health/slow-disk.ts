@@ -1,4 +1,4 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { SyncTime } from '../../../base/protocol/health/report.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { Probation } from '../../mesh/links/probation.ts'

@@ -1,10 +1,10 @@
-import type { StandbyStatus } from '../../../base/protocol/inspection/api.ts'
 import {
   CURSOR_KEY,
   decodeCursor,
   isAuthentic,
   isIncomplete
-} from '../../../base/protocol/standby.ts'
+} from '../../../base/protocol/backup/standby.ts'
+import type { StandbyStatus } from '../../../base/protocol/inspection/api.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 

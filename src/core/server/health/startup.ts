@@ -1,4 +1,4 @@
-import type { NodeRecord } from '../../../base/protocol/cluster-map.ts'
+import type { NodeRecord } from '../../../base/protocol/cluster/map.ts'
 import { FAILOVER_MS } from '../../../base/protocol/timing.ts'
 import { hasAddressesOf, type NodeLocation } from '../../mesh/membership/membership.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'

@@ -8,8 +8,8 @@ import {
   timing
 } from '../../../base/platform/metrics.ts'
 import { sumOf } from '../../../base/platform/sum.ts'
+import { timeOfStamp } from '../../../base/protocol/history/stamp.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { timeOfStamp } from '../../../base/protocol/stamp.ts'
 import type { PeerTraffic } from '../../../base/transport/traffic.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { LogPort } from '../../replication/partition/replica-port.ts'

@@ -1,4 +1,4 @@
-import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap, NodeRecord } from '../../../base/protocol/cluster/map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { ReplicaServices } from '../../local-replicas/replica-services.ts'
 import { createBootstrapMap, type NodeLocation } from '../../mesh/membership/membership.ts'

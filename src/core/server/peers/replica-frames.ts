@@ -1,5 +1,5 @@
+import { asBytes, asTuple } from '../../../base/protocol/encoding/msgpack.ts'
 import { FRAME_HEAD_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import { asBytes, asTuple } from '../../../base/protocol/msgpack.ts'
 import {
   CLOSE_REQUEST,
   CONFIRM,
@@ -10,7 +10,7 @@ import {
   INDEX_REPLIES,
   SNAPSHOT_ORDER,
   SNAPSHOT_REPLY
-} from '../../../base/protocol/node-messages.ts'
+} from '../../../base/protocol/links/node-messages.ts'
 import { decodeEntryQuery, decodeEntryReply } from '../../integrity/lost-records/entry-frames.ts'
 import type { LocalReplicas } from '../../local-replicas/local-replicas.ts'
 import type { ReplicaServices } from '../../local-replicas/replica-services.ts'

@@ -1,7 +1,11 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Hello } from '../../../base/protocol/handshake.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import { decodeStatus, encodeStatus, type Status } from '../../../base/protocol/node-messages.ts'
+import type { Hello } from '../../../base/protocol/links/handshake.ts'
+import {
+  decodeStatus,
+  encodeStatus,
+  type Status
+} from '../../../base/protocol/links/node-messages.ts'
 import { DEAD_LINK_MS, STATUS_MS, UNREACHABLE_MS } from '../../../base/protocol/timing.ts'
 import type { Transport } from '../../../base/transport/transport.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'

@@ -1,5 +1,5 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
 import {
   type GroupId,
   type NodeId,

@@ -1,6 +1,6 @@
 import { LATENCY_MS, type OperationMetrics } from '../../../base/platform/metrics.ts'
+import { OPERATIONS } from '../../../base/protocol/commands/operations.ts'
 import { CODES, type Code } from '../../../base/protocol/errors.ts'
-import { OPERATIONS } from '../../../base/protocol/operations.ts'
 
 export const MINUTE_MS = 60_000
 export const MINUTES = 60

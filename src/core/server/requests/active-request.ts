@@ -1,4 +1,4 @@
-import type { Request } from '../../../base/protocol/request.ts'
+import type { Request } from '../../../base/protocol/links/request.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { HistoryRate } from '../../auth/history-rate.ts'
 import {

@@ -5,7 +5,7 @@ import {
   type OutputBudget,
   type Reservation
 } from '../../../base/platform/output-budget.ts'
-import type { Reply, Request } from '../../../base/protocol/request.ts'
+import type { Reply, Request } from '../../../base/protocol/links/request.ts'
 import {
   type Channel,
   DRAINED_BYTES,

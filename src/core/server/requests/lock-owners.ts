@@ -1,9 +1,13 @@
 import { issuerOf } from '../../../base/protocol/access/principal.ts'
-import { decodeCommand, type Operation, operationTypeOf } from '../../../base/protocol/command.ts'
+import {
+  decodeCommand,
+  type Operation,
+  operationTypeOf
+} from '../../../base/protocol/commands/command.ts'
+import { LOCK_ENTRY_ID, type LockEntryId } from '../../../base/protocol/commands/lock.ts'
+import type { LockCheck, WorkCheck } from '../../../base/protocol/commit/transaction.ts'
 import { isDenial } from '../../../base/protocol/errors.ts'
-import { LOCK_ENTRY_ID, type LockEntryId } from '../../../base/protocol/lock.ts'
-import type { Request } from '../../../base/protocol/request.ts'
-import type { LockCheck, WorkCheck } from '../../../base/protocol/transaction.ts'
+import type { Request } from '../../../base/protocol/links/request.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import type { Replica } from '../../replication/replica.ts'

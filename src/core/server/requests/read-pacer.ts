@@ -1,7 +1,7 @@
 import type { Clock, Timers } from '../../../base/platform/clock.ts'
 import { LARGE_BYTES_MIN, LargeKeys } from '../../../base/platform/large-keys.ts'
 import { TurnAllowance } from '../../../base/platform/turn-allowance.ts'
-import type { EncodedRead } from '../../../base/protocol/get-many.ts'
+import type { EncodedRead } from '../../../base/protocol/reads/get-many.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import { keyText } from '../../state/rows/row-keys.ts'
 

@@ -7,12 +7,12 @@ import {
   type Operation,
   operationTypeOf,
   sessionOf
-} from '../../../base/protocol/command.ts'
+} from '../../../base/protocol/commands/command.ts'
+import { PESSIMISTIC_LOCK_REQUEST } from '../../../base/protocol/commit/pessimistic-lock.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import { PESSIMISTIC_LOCK_REQUEST } from '../../../base/protocol/pessimistic-lock.ts'
-import type { Request } from '../../../base/protocol/request.ts'
+import type { Request } from '../../../base/protocol/links/request.ts'
+import { decodeWatchQuery } from '../../../base/protocol/reads/watch.ts'
 import { CHECK_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
-import { decodeWatchQuery } from '../../../base/protocol/watch.ts'
 import type { PeerId } from '../../../base/transport/transport.ts'
 import type { Caller } from '../../mesh/links/seed-and-member-links.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'

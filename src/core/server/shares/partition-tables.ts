@@ -1,5 +1,5 @@
 import { Holdings } from '../../../base/protocol/access/holdings.ts'
-import type { Command, Operation } from '../../../base/protocol/command.ts'
+import type { Command, Operation } from '../../../base/protocol/commands/command.ts'
 import type { SharedTable } from '../../../base/protocol/health/full-tables.ts'
 import type { SessionId } from '../../../base/protocol/ids.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../base/protocol/limits.ts'

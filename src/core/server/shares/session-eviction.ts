@@ -5,10 +5,10 @@ import {
   isPrepareType,
   operationTypeOf,
   sessionOf
-} from '../../../base/protocol/command.ts'
+} from '../../../base/protocol/commands/command.ts'
 import type { SessionId } from '../../../base/protocol/ids.ts'
 import { EVICTION_BATCH_MAX } from '../../../base/protocol/limits.ts'
-import type { Request } from '../../../base/protocol/request.ts'
+import type { Request } from '../../../base/protocol/links/request.ts'
 import { CHECK_MS } from '../../../base/protocol/timing.ts'
 import type { Caller } from '../../mesh/links/seed-and-member-links.ts'
 import type { Replica } from '../../replication/replica.ts'

@@ -3,24 +3,24 @@ import {
   BARRIER_LEASE_MS,
   type BarrierId,
   type BarrierStep
-} from '../../../base/protocol/barrier.ts'
-import { compareBytes, startsWith } from '../../../base/protocol/bytes.ts'
-import type { Command, Operation } from '../../../base/protocol/command.ts'
-import { COPIER_BARRIER } from '../../../base/protocol/copy-target.ts'
-import { partsOf } from '../../../base/protocol/operations.ts'
-import { CHUNK } from '../../../base/protocol/redis/chunks.ts'
-import { prefixOfSection } from '../../../base/protocol/redis/databases.ts'
-import type { Result } from '../../../base/protocol/result.ts'
-import { isRetired } from '../../../base/protocol/retired-steps.ts'
-import { isRoundStep } from '../../../base/protocol/round-steps.ts'
-import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
+} from '../../../base/protocol/backup/barrier.ts'
+import { COPIER_BARRIER } from '../../../base/protocol/backup/copy-target.ts'
 import {
   barrierOfSeal,
   isSealBarrier,
   isSealedEpoch,
   type StoredSeal
-} from '../../../base/protocol/seal.ts'
-import { isRangeCheck, type Work } from '../../../base/protocol/transaction.ts'
+} from '../../../base/protocol/backup/seal.ts'
+import { compareBytes, startsWith } from '../../../base/protocol/bytes.ts'
+import type { Command, Operation } from '../../../base/protocol/commands/command.ts'
+import { partsOf } from '../../../base/protocol/commands/operations.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
+import { isRetired } from '../../../base/protocol/commit/retired-steps.ts'
+import { isRoundStep } from '../../../base/protocol/commit/round-steps.ts'
+import { isRangeCheck, type Work } from '../../../base/protocol/commit/transaction.ts'
+import { type KeySpan, spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
+import { prefixOfSection } from '../../../base/protocol/redis/databases.ts'
+import { CHUNK } from '../redis/chunks.ts'
 import type { Blocked, Transactions } from '../two-phase-commit/transactions.ts'
 import { CopyTargets } from './copy-targets.ts'
 import type { BackupRows, Barrier } from './rows.ts'

@@ -1,17 +1,17 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
-import { compareBytes, equalBytes, startsWith } from '../../../base/protocol/bytes.ts'
-import type { Command } from '../../../base/protocol/command.ts'
 import {
   COPIER_BARRIER,
   type CopyTarget,
   type CopyTargetStep,
   CURSORS,
   cursorKeyOf
-} from '../../../base/protocol/copy-target.ts'
-import { partsOf } from '../../../base/protocol/operations.ts'
-import type { Result } from '../../../base/protocol/result.ts'
-import { spanOfPrefix } from '../../../base/protocol/scan.ts'
-import type { Work } from '../../../base/protocol/transaction.ts'
+} from '../../../base/protocol/backup/copy-target.ts'
+import { compareBytes, equalBytes, startsWith } from '../../../base/protocol/bytes.ts'
+import type { Command } from '../../../base/protocol/commands/command.ts'
+import { partsOf } from '../../../base/protocol/commands/operations.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
+import type { Work } from '../../../base/protocol/commit/transaction.ts'
+import { spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
 import type { Blocked, Transactions } from '../two-phase-commit/transactions.ts'
 import type { BackupRows } from './rows.ts'
 

@@ -1,5 +1,5 @@
 import { unreachable } from '../../../base/platform/assert.ts'
-import type { Change } from '../../../base/protocol/history-block.ts'
+import type { Change } from '../../../base/protocol/history/block.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
 import type { PartitionHistory } from '../history/partition-history.ts'
 import type { FlushedKeys } from '../redis/databases.ts'

@@ -1,3 +1,4 @@
+import { COPY_TARGET, type CopyTarget } from '../../../base/protocol/backup/copy-target.ts'
 import {
   BACKUP_KIND,
   BACKUP_REF,
@@ -11,10 +12,8 @@ import {
   readVersions,
   writeVersions
 } from '../../../base/protocol/backup/query.ts'
+import { NEVER_SEALED, STORED_SEAL, type StoredSeal } from '../../../base/protocol/backup/seal.ts'
 import { ByteReader, ByteWriter, equalBytes, Malformed } from '../../../base/protocol/bytes.ts'
-import { COPY_TARGET, type CopyTarget } from '../../../base/protocol/copy-target.ts'
-import { HEX_ID } from '../../../base/protocol/ids.ts'
-import { decodeRecord, HASH_BYTES } from '../../../base/protocol/key-record.ts'
 import {
   anyCount,
   bytes,
@@ -22,11 +21,12 @@ import {
   list,
   type ValueOf,
   varint
-} from '../../../base/protocol/layout/layout.ts'
-import { orElse, struct, trailing } from '../../../base/protocol/layout/struct.ts'
-import { versioned } from '../../../base/protocol/layout/union.ts'
-import { NEVER_SEALED, STORED_SEAL, type StoredSeal } from '../../../base/protocol/seal.ts'
-import { stateSlab } from '../../../base/protocol/slab.ts'
+} from '../../../base/protocol/encoding/layout.ts'
+import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
+import { orElse, struct, trailing } from '../../../base/protocol/encoding/struct.ts'
+import { versioned } from '../../../base/protocol/encoding/union.ts'
+import { HEX_ID } from '../../../base/protocol/ids.ts'
+import { decodeRecord, HASH_BYTES } from '../../../base/protocol/keys/record.ts'
 import { FLUSHED_KEYS } from '../redis/databases.ts'
 import { checkPageRow } from '../redis/pages.ts'
 import { isLargeCopy } from '../rows/lost-record.ts'

@@ -1,7 +1,7 @@
 import { sum } from '../../../base/platform/sum.ts'
-import { SIZE_PRECISION_BYTES } from '../../../base/protocol/balance.ts'
 import { toFigure } from '../../../base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import { SIZE_PRECISION_BYTES } from '../../../base/protocol/cluster/balance.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
 import { settingOf } from '../../../base/protocol/settings/values.ts'
 

@@ -1,12 +1,12 @@
-import type { ClusterMap, Member, Placement } from '../../../base/protocol/cluster-map.ts'
-import type { ClusterChange } from '../../../base/protocol/cluster-operation.ts'
-import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import {
   changingLogs,
   groupsByLog,
   logOf,
   placementOf
-} from '../../../base/protocol/log-placement.ts'
+} from '../../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap, Member, Placement } from '../../../base/protocol/cluster/map.ts'
+import type { ClusterChange } from '../../../base/protocol/cluster/operation.ts'
+import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 
 // How the cluster map records which partitions share a log.
 

@@ -1,5 +1,5 @@
-import type { ClusterMap, Destination } from '../../../base/protocol/cluster-map.ts'
-import { placementOf } from '../../../base/protocol/log-placement.ts'
+import { placementOf } from '../../../base/protocol/cluster/log-placement.ts'
+import type { ClusterMap, Destination } from '../../../base/protocol/cluster/map.ts'
 import type { NewSettings } from '../../../base/protocol/settings/table.ts'
 import { settingOf } from '../../../base/protocol/settings/values.ts'
 import { nodeSetOf } from './cluster-logs.ts'

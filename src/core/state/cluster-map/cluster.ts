@@ -1,5 +1,6 @@
 import { assert, unreachable } from '../../../base/platform/assert.ts'
 import { unlessMalformed } from '../../../base/protocol/bytes.ts'
+import { changingLogs, placementOf } from '../../../base/protocol/cluster/log-placement.ts'
 import {
   type ClusterMap,
   decodeClusterMap,
@@ -10,17 +11,16 @@ import {
   type NodeRecord,
   type NodeState,
   type Placement
-} from '../../../base/protocol/cluster-map.ts'
+} from '../../../base/protocol/cluster/map.ts'
 import {
   type ClusterChange,
   isOperatorChange,
   type PlacementTarget
-} from '../../../base/protocol/cluster-operation.ts'
-import type { Operation } from '../../../base/protocol/command.ts'
-import { withCorrection } from '../../../base/protocol/dates.ts'
+} from '../../../base/protocol/cluster/operation.ts'
+import type { Operation } from '../../../base/protocol/commands/command.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
+import { withCorrection } from '../../../base/protocol/history/dates.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
-import { changingLogs, placementOf } from '../../../base/protocol/log-placement.ts'
-import type { Result } from '../../../base/protocol/result.ts'
 import {
   type NewSettings,
   rowsOf,

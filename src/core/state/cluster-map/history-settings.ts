@@ -1,4 +1,4 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { settingsOf } from '../../../base/protocol/settings/values.ts'
 
 /** Call after a change of the history's settings in `map`, so that the partitions follow it. */

@@ -18,7 +18,7 @@ import {
   type PolicyChange
 } from '../../../base/protocol/access/policy-change.ts'
 import { equalBytes, unlessMalformed } from '../../../base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 
 // As in cluster.ts, the texts of rejections are part of the data format and must not be reworded.
 

@@ -1,4 +1,4 @@
-import type { Result } from '../../../base/protocol/result.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
 
 // The results of commands that a group or a replica cannot run.
 

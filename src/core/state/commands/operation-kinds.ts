@@ -1,16 +1,16 @@
+import type { LogOperation } from '../../../base/protocol/cluster/log-change.ts'
 import {
   type CloseSession,
   type DecisionType,
   isDecisionType,
   type Operation
-} from '../../../base/protocol/command.ts'
-import type { HistoryOperation } from '../../../base/protocol/history-operation.ts'
-import type { EvictSessions } from '../../../base/protocol/internal-operations.ts'
-import type { LogOperation } from '../../../base/protocol/log-change.ts'
+} from '../../../base/protocol/commands/command.ts'
+import type { EvictSessions } from '../../../base/protocol/commands/internal-operations.ts'
+import type { RetiredStep } from '../../../base/protocol/commit/retired-steps.ts'
+import type { RoundStep } from '../../../base/protocol/commit/round-steps.ts'
+import type { TransactionOperation } from '../../../base/protocol/commit/transaction.ts'
+import type { HistoryOperation } from '../../../base/protocol/history/operation.ts'
 import type { EvaluationOperation } from '../../../base/protocol/redis/operations.ts'
-import type { RetiredStep } from '../../../base/protocol/retired-steps.ts'
-import type { RoundStep } from '../../../base/protocol/round-steps.ts'
-import type { TransactionOperation } from '../../../base/protocol/transaction.ts'
 import type { ExpiryOperation } from './partition-commands.ts'
 
 export type DecisionOperation = Extract<

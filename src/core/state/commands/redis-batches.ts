@@ -1,9 +1,9 @@
+import type { Result } from '../../../base/protocol/commands/result.ts'
 import type {
   EvaluationOperation,
   StoreBatch,
   StoreChunks
 } from '../../../base/protocol/redis/operations.ts'
-import type { Result } from '../../../base/protocol/result.ts'
 import { type CommandContext, type Keys, NO_LATER_REVISIONS } from '../keys/keys.ts'
 import { type Rejection, type Session, type Sessions, storedResult } from '../sessions/sessions.ts'
 import type { Transactions } from '../two-phase-commit/transactions.ts'

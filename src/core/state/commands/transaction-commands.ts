@@ -1,9 +1,12 @@
 import { unreachable } from '../../../base/platform/assert.ts'
-import type { Command } from '../../../base/protocol/command.ts'
+import type { Command } from '../../../base/protocol/commands/command.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
+import { isRetired, type RetiredStep } from '../../../base/protocol/commit/retired-steps.ts'
+import {
+  needsTwoPhases,
+  type TransactionOperation
+} from '../../../base/protocol/commit/transaction.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import type { Result } from '../../../base/protocol/result.ts'
-import { isRetired, type RetiredStep } from '../../../base/protocol/retired-steps.ts'
-import { needsTwoPhases, type TransactionOperation } from '../../../base/protocol/transaction.ts'
 import type { CommandContext } from '../keys/keys.ts'
 import { type Participant, runRetiredStep } from '../retired/commit-steps.ts'
 import type { Blocked } from '../two-phase-commit/transactions.ts'

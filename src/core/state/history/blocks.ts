@@ -1,10 +1,10 @@
 import { ByteWriter, NO_BYTES } from '../../../base/protocol/bytes.ts'
-import type { PageDifference, RecordedKey } from '../../../base/protocol/history-block.ts'
-import { decodeBlock, FLAG } from '../../../base/protocol/history-block.ts'
-import { BOUNDARY, type Boundary } from '../../../base/protocol/history-operation.ts'
-import type { KeyChange } from '../../../base/protocol/key-record.ts'
+import type { PageDifference, RecordedKey } from '../../../base/protocol/history/block.ts'
+import { decodeBlock, FLAG } from '../../../base/protocol/history/block.ts'
+import { BOUNDARY, type Boundary } from '../../../base/protocol/history/operation.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
+import type { KeyChange } from '../../../base/protocol/keys/record.ts'
 import type { Section } from '../../../base/protocol/redis/databases.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
 import type { PartitionStamps } from '../log/stamps.ts'
 
 /**

@@ -1,5 +1,5 @@
-import type { Operation } from '../../../base/protocol/command.ts'
-import { isDataOperation } from '../../../base/protocol/key-operation.ts'
+import type { Operation } from '../../../base/protocol/commands/command.ts'
+import { isDataOperation } from '../../../base/protocol/keys/operation.ts'
 
 // A delete of a few bytes can copy a megabyte into the history. This rule shortens the time for
 // which one entry of many such commands blocks the event loop. It decides the result of entries

@@ -1,6 +1,6 @@
 import { ByteWriter } from '../../../base/protocol/bytes.ts'
-import type { Change, HistoryBlock } from '../../../base/protocol/history-block.ts'
-import { headerLength } from '../../../base/protocol/key-record.ts'
+import type { Change, HistoryBlock } from '../../../base/protocol/history/block.ts'
+import { headerLength } from '../../../base/protocol/keys/record.ts'
 import { BLOCK_BYTES } from './blocks.ts'
 
 /** Enough for about 1,500 large values in each partition. */

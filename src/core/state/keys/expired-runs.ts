@@ -1,6 +1,6 @@
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import { type KeySpan, keyAfter } from '../../../base/protocol/scan.ts'
-import { isWithin } from '../../../base/protocol/watch.ts'
+import { type KeySpan, keyAfter } from '../../../base/protocol/reads/scan.ts'
+import { isWithin } from '../../../base/protocol/reads/watch.ts'
 
 const RUNS_MAX = 32
 /** Each write searches the runs, so they are dropped this many writes after the last was found. */

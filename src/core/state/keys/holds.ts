@@ -1,5 +1,5 @@
-import type { KeyRecord } from '../../../base/protocol/key-record.ts'
-import type { LockName } from '../../../base/protocol/lock.ts'
+import type { LockName } from '../../../base/protocol/commands/lock.ts'
+import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 
 /**
  * What a prepared transaction reserves until its decision: a key that it read (`read`), a key that

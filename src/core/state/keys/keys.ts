@@ -1,19 +1,26 @@
 import { assert, unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
+import { ByteReader, equalBytes, NO_BYTES } from '../../../base/protocol/bytes.ts'
+import type {
+  KeyResult,
+  LaterRevisions,
+  OutOfBounds
+} from '../../../base/protocol/commands/result.ts'
+import type { KeyCheck } from '../../../base/protocol/commit/transaction.ts'
+import { stateSlab, transientSlab } from '../../../base/protocol/encoding/slab.ts'
 import {
   type Attributes,
   COUNTER,
   encodeAttributes,
   integerIn
-} from '../../../base/protocol/attributes.ts'
-import { ByteReader, equalBytes, NO_BYTES } from '../../../base/protocol/bytes.ts'
+} from '../../../base/protocol/keys/attributes.ts'
 import {
   type DataOperation,
   isWithinBounds,
   keepsTtl,
   WRITES
-} from '../../../base/protocol/key-operation.ts'
+} from '../../../base/protocol/keys/operation.ts'
 import {
   decodeRecord,
   HAS_ATTRIBUTES,
@@ -24,13 +31,10 @@ import {
   type KeyChange,
   type KeyRecord,
   RECORD_VERSION
-} from '../../../base/protocol/key-record.ts'
+} from '../../../base/protocol/keys/record.ts'
 import type { SweepSections } from '../../../base/protocol/redis/databases.ts'
 import type { KeyRevision } from '../../../base/protocol/redis/operations.ts'
 import type { PagedFields } from '../../../base/protocol/redis/pages.ts'
-import type { KeyResult, LaterRevisions, OutOfBounds } from '../../../base/protocol/result.ts'
-import { stateSlab, transientSlab } from '../../../base/protocol/slab.ts'
-import type { KeyCheck } from '../../../base/protocol/transaction.ts'
 import { type FlushRecorder, RedisDatabases, type SavedDatabases } from '../redis/databases.ts'
 import { KeyCreations } from '../redis/key-creations.ts'
 import { type PageRecorder, Pages } from '../redis/pages.ts'

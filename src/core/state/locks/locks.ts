@@ -2,7 +2,6 @@ import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
-import { LOCK_OWNER_BYTES_MAX, PRINCIPAL_LENGTH_MAX } from '../../../base/protocol/limits.ts'
 import type {
   Granted,
   LockCheckpoint,
@@ -14,10 +13,11 @@ import type {
   LockView,
   Renewal,
   RenewalStatus
-} from '../../../base/protocol/lock.ts'
-import { SEMAPHORE_LIMIT } from '../../../base/protocol/lock.ts'
-import type { Result } from '../../../base/protocol/result.ts'
-import { stateSlab } from '../../../base/protocol/slab.ts'
+} from '../../../base/protocol/commands/lock.ts'
+import { SEMAPHORE_LIMIT } from '../../../base/protocol/commands/lock.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
+import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
+import { LOCK_OWNER_BYTES_MAX, PRINCIPAL_LENGTH_MAX } from '../../../base/protocol/limits.ts'
 import type { CommandPosition } from '../keys/keys.ts'
 import type { MultisetHash } from '../rows/multiset-hash.ts'
 import { lockKey, lockNameOf, lockText } from '../rows/row-keys.ts'

@@ -1,5 +1,5 @@
-import { GROUPS_MAX, ID_BYTES_MAX, MEMBERS_MAX } from '../../../base/protocol/cluster-map.ts'
-import type { LogId } from '../../../base/protocol/ids.ts'
+import { GROUPS } from '../../../base/protocol/cluster/log-change.ts'
+import { GROUPS_MAX, ID_BYTES_MAX, MEMBERS_MAX } from '../../../base/protocol/cluster/map.ts'
 import {
   checked,
   constant,
@@ -9,11 +9,11 @@ import {
   text,
   type ValueOf,
   varint
-} from '../../../base/protocol/layout/layout.ts'
-import { ifFields, struct } from '../../../base/protocol/layout/struct.ts'
-import { versioned } from '../../../base/protocol/layout/union.ts'
+} from '../../../base/protocol/encoding/layout.ts'
+import { ifFields, struct } from '../../../base/protocol/encoding/struct.ts'
+import { versioned } from '../../../base/protocol/encoding/union.ts'
+import type { LogId } from '../../../base/protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../../../base/protocol/limits.ts'
-import { GROUPS } from '../../../base/protocol/log-change.ts'
 
 export type LogPosition = ValueOf<typeof LOG_POSITION>
 export const LOG_POSITION = checked(

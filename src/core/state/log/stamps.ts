@@ -1,4 +1,4 @@
-import { type Stamp, stampAfter } from '../../../base/protocol/stamp.ts'
+import { type Stamp, stampAfter } from '../../../base/protocol/history/stamp.ts'
 
 /** The stamp of an entry. It exceeds that of the log, whatever the leader has proposed. */
 export function entryStamp(ofLog: Stamp, proposed: Stamp): Stamp {

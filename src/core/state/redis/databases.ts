@@ -11,8 +11,9 @@ import {
   pair,
   type ValueOf,
   varint
-} from '../../../base/protocol/layout/layout.ts'
-import { struct } from '../../../base/protocol/layout/struct.ts'
+} from '../../../base/protocol/encoding/layout.ts'
+import { struct } from '../../../base/protocol/encoding/struct.ts'
+import { type KeySpan, spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
 import type { Section, SweepSections } from '../../../base/protocol/redis/databases.ts'
 import {
   hasExpiryHeader,
@@ -21,7 +22,6 @@ import {
   SECTIONS,
   sectionOfKey
 } from '../../../base/protocol/redis/databases.ts'
-import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
 
 export interface KeyCount {
   keys: number

@@ -1,4 +1,4 @@
-import type { KeySpan } from '../../../base/protocol/scan.ts'
+import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import type { Index } from '../../raft/types.ts'
 import { keyText } from '../rows/row-keys.ts'
 

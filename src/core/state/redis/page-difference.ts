@@ -1,5 +1,5 @@
-import type { PageDifference } from '../../../base/protocol/history-block.ts'
-import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
+import type { PageDifference } from '../../../base/protocol/history/block.ts'
+import { HASH_BYTES } from '../../../base/protocol/keys/record.ts'
 import { type PageChange, splicedParts, withoutKept } from '../../../base/protocol/redis/pages.ts'
 import { sealedRow } from '../rows/record-hash.ts'
 

@@ -1,7 +1,8 @@
 import { ByteReader, equalBytes, Malformed, NO_BYTES } from '../../../base/protocol/bytes.ts'
-import type { PageDifference } from '../../../base/protocol/history-block.ts'
+import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
+import type { PageDifference } from '../../../base/protocol/history/block.ts'
 import { hex } from '../../../base/protocol/ids.ts'
-import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
+import { HASH_BYTES } from '../../../base/protocol/keys/record.ts'
 import type { SweepPages } from '../../../base/protocol/redis/operations.ts'
 import {
   type PageChange,
@@ -9,7 +10,6 @@ import {
   pageSetBytes,
   splicedParts
 } from '../../../base/protocol/redis/pages.ts'
-import { stateSlab } from '../../../base/protocol/slab.ts'
 import type { MultisetHash } from '../rows/multiset-hash.ts'
 import { hasValidHash, recordHash, sealedRow } from '../rows/record-hash.ts'
 import { PAGE_PREFIX, UNREFERENCED_PREFIX } from '../rows/row-keys.ts'

@@ -1,7 +1,7 @@
-import { decodeCommand, operationTypeOf } from '../../../base/protocol/command.ts'
+import { decodeCommand, operationTypeOf } from '../../../base/protocol/commands/command.ts'
+import type { Vote } from '../../../base/protocol/commands/result.ts'
+import type { TransactionId } from '../../../base/protocol/commit/transaction.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { Vote } from '../../../base/protocol/result.ts'
-import type { TransactionId } from '../../../base/protocol/transaction.ts'
 import { transactionName } from '../rows/row-keys.ts'
 import type { TransactionRecord } from '../two-phase-commit/transaction-records.ts'
 

@@ -1,4 +1,4 @@
-import { HASH_BYTES, IS_LOST } from '../../../base/protocol/key-record.ts'
+import { HASH_BYTES, IS_LOST } from '../../../base/protocol/keys/record.ts'
 import type { Quarantine } from './quarantine.ts'
 import type { RecordPart } from './rows.ts'
 

@@ -1,6 +1,6 @@
 import type { ByteWriter } from '../../../base/protocol/bytes.ts'
-import { layout } from '../../../base/protocol/layout/layout.ts'
-import { hash64InPieces } from '../../../base/protocol/partitioning.ts'
+import { layout } from '../../../base/protocol/encoding/layout.ts'
+import { hash64InPieces } from '../../../base/protocol/keys/partitioning.ts'
 
 const { imul } = Math
 

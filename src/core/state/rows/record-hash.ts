@@ -1,6 +1,6 @@
 import { putU32, u32At } from '../../../base/protocol/bytes.ts'
-import { HASH_BYTES } from '../../../base/protocol/key-record.ts'
-import { stateSlab } from '../../../base/protocol/slab.ts'
+import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
+import { HASH_BYTES } from '../../../base/protocol/keys/record.ts'
 import { hashItem, type ItemHash } from './multiset-hash.ts'
 
 /** Fills in the hash at the start of `bytes`, and returns `bytes`. */

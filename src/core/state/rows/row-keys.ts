@@ -1,10 +1,10 @@
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import type { LockName } from '../../../base/protocol/commands/lock.ts'
+import type { TransactionId } from '../../../base/protocol/commit/transaction.ts'
+import { stateSlab, transientSlab } from '../../../base/protocol/encoding/slab.ts'
 import { readSession, writeSession } from '../../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import type { LockName } from '../../../base/protocol/lock.ts'
-import type { KeySpan } from '../../../base/protocol/scan.ts'
-import { stateSlab, transientSlab } from '../../../base/protocol/slab.ts'
-import type { TransactionId } from '../../../base/protocol/transaction.ts'
+import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 
 /**
  * The row keys of a state machine's table:

@@ -5,18 +5,24 @@ import {
   DIGEST_BYTES,
   type IdempotentRequest,
   type IdempotentTransaction
-} from '../../../base/protocol/idempotency.ts'
-import { constant, raw, rest, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
-import { orElse, struct, trailing } from '../../../base/protocol/layout/struct.ts'
-import { versioned } from '../../../base/protocol/layout/union.ts'
+} from '../../../base/protocol/commands/idempotency.ts'
 import {
   type KeyResult,
   type NotRunReason,
   RESULT,
   type Result,
   type StoredTransactionResult
-} from '../../../base/protocol/result.ts'
-import { stateSlab } from '../../../base/protocol/slab.ts'
+} from '../../../base/protocol/commands/result.ts'
+import {
+  constant,
+  raw,
+  rest,
+  type ValueOf,
+  varint
+} from '../../../base/protocol/encoding/layout.ts'
+import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
+import { orElse, struct, trailing } from '../../../base/protocol/encoding/struct.ts'
+import { versioned } from '../../../base/protocol/encoding/union.ts'
 import { hashItem, type MultisetHash } from '../rows/multiset-hash.ts'
 import {
   IDEMPOTENCY_PREFIX,

@@ -1,7 +1,7 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { Command } from '../../../base/protocol/command.ts'
+import type { Command } from '../../../base/protocol/commands/command.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { Result } from '../../../base/protocol/result.ts'
 import type { Session } from './sessions.ts'
 
 /**

@@ -1,7 +1,7 @@
-import { type CopiedPut, isCopiedPut } from '../../../base/protocol/key-operation.ts'
-import type { KeyRecord } from '../../../base/protocol/key-record.ts'
-import type { AbortReason, KeyResult, Result } from '../../../base/protocol/result.ts'
-import type { Part } from '../../../base/protocol/transaction.ts'
+import type { AbortReason, KeyResult, Result } from '../../../base/protocol/commands/result.ts'
+import type { Part } from '../../../base/protocol/commit/transaction.ts'
+import { type CopiedPut, isCopiedPut } from '../../../base/protocol/keys/operation.ts'
+import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import type { Hold, Writes } from '../keys/holds.ts'
 import {
   type CommandContext,

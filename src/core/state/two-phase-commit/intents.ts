@@ -1,35 +1,35 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
-import { encodeAttributes, readAttributes } from '../../../base/protocol/attributes.ts'
 import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/protocol/bytes.ts'
-import type { KeyRecord } from '../../../base/protocol/key-record.ts'
+import type { LockName } from '../../../base/protocol/commands/lock.ts'
+import { VOTE, type Vote } from '../../../base/protocol/commands/result.ts'
+import type { PessimisticLock } from '../../../base/protocol/commit/pessimistic-lock.ts'
+import {
+  type AnchoredTransaction,
+  TRANSACTION_ID,
+  type TransactionId
+} from '../../../base/protocol/commit/transaction.ts'
 import {
   bytes,
   converted,
   list,
   type ValueOf,
   varint
-} from '../../../base/protocol/layout/layout.ts'
-import { struct } from '../../../base/protocol/layout/struct.ts'
+} from '../../../base/protocol/encoding/layout.ts'
+import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
+import { struct } from '../../../base/protocol/encoding/struct.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
+import { encodeAttributes, readAttributes } from '../../../base/protocol/keys/attributes.ts'
+import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import {
   KEY_BYTES_MAX,
   ROUND_MEMBERS_MAX,
   TRANSACTION_OPERATIONS_MAX
 } from '../../../base/protocol/limits.ts'
-import type { LockName } from '../../../base/protocol/lock.ts'
-import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
+import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
+import { KEY_SPAN } from '../../../base/protocol/reads/scan.ts'
+import { isWithin } from '../../../base/protocol/reads/watch.ts'
 import { readPageChanges, writePageChanges } from '../../../base/protocol/redis/pages.ts'
-import { VOTE, type Vote } from '../../../base/protocol/result.ts'
-import type { KeySpan } from '../../../base/protocol/scan.ts'
-import { KEY_SPAN } from '../../../base/protocol/scan.ts'
-import { stateSlab } from '../../../base/protocol/slab.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
-import {
-  type AnchoredTransaction,
-  TRANSACTION_ID,
-  type TransactionId
-} from '../../../base/protocol/transaction.ts'
-import { isWithin } from '../../../base/protocol/watch.ts'
 import type { Hold, WriteHold } from '../keys/holds.ts'
 import type { MultisetHash } from '../rows/multiset-hash.ts'
 import {

@@ -1,5 +1,5 @@
 import { TransientMap } from '../../../base/platform/transient-map.ts'
-import type { TransactionId } from '../../../base/protocol/transaction.ts'
+import type { TransactionId } from '../../../base/protocol/commit/transaction.ts'
 import { transactionName } from '../rows/row-keys.ts'
 
 /**

@@ -1,19 +1,26 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
-import { DIGEST_BYTES, type IdempotentTransaction } from '../../../base/protocol/idempotency.ts'
+import {
+  DIGEST_BYTES,
+  type IdempotentTransaction
+} from '../../../base/protocol/commands/idempotency.ts'
+import type {
+  KeyResult,
+  StoredTransactionResult,
+  Vote
+} from '../../../base/protocol/commands/result.ts'
+import { roundOf } from '../../../base/protocol/commit/round.ts'
+import type { TransactionId } from '../../../base/protocol/commit/transaction.ts'
+import { list, type ValueOf, varint } from '../../../base/protocol/encoding/layout.ts'
+import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
+import { struct } from '../../../base/protocol/encoding/struct.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { list, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
-import { struct } from '../../../base/protocol/layout/struct.ts'
 import {
   IDEMPOTENCY_KEY_BYTES_MAX,
   ROUND_MEMBERS_MAX,
   TRANSACTION_GROUPS_MAX
 } from '../../../base/protocol/limits.ts'
-import type { KeyResult, StoredTransactionResult, Vote } from '../../../base/protocol/result.ts'
-import { roundOf } from '../../../base/protocol/round.ts'
-import { stateSlab } from '../../../base/protocol/slab.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
-import type { TransactionId } from '../../../base/protocol/transaction.ts'
 import type { MultisetHash } from '../rows/multiset-hash.ts'
 import { keyText, readTransactionKey, TRANSACTION_ROW, transactionKey } from '../rows/row-keys.ts'
 import { addRows, type Row, StoredRows, type Table } from '../rows/rows.ts'

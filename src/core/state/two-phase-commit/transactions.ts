@@ -1,15 +1,10 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { IdempotentTransaction } from '../../../base/protocol/idempotency.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
-import { isSatisfied } from '../../../base/protocol/key-checks.ts'
-import type { KeyRecord } from '../../../base/protocol/key-record.ts'
-import type { LockName } from '../../../base/protocol/lock.ts'
-import type { PessimisticLock } from '../../../base/protocol/pessimistic-lock.ts'
-import type { AbortReason, Decision, Result, Vote } from '../../../base/protocol/result.ts'
-import { roundOf } from '../../../base/protocol/round.ts'
-import type { KeySpan } from '../../../base/protocol/scan.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
+import type { IdempotentTransaction } from '../../../base/protocol/commands/idempotency.ts'
+import type { LockName } from '../../../base/protocol/commands/lock.ts'
+import type { AbortReason, Decision, Result, Vote } from '../../../base/protocol/commands/result.ts'
+import type { PessimisticLock } from '../../../base/protocol/commit/pessimistic-lock.ts'
+import { roundOf } from '../../../base/protocol/commit/round.ts'
 import {
   type AnchoredTransaction,
   isRangeCheck,
@@ -18,7 +13,12 @@ import {
   type TransactionId,
   type Work,
   type WorkCheck
-} from '../../../base/protocol/transaction.ts'
+} from '../../../base/protocol/commit/transaction.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
+import { isSatisfied } from '../../../base/protocol/keys/checks.ts'
+import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
+import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import type { Hold, Writes } from '../keys/holds.ts'
 import { type CommandContext, type CommandPosition, type Keys, partNeededBy } from '../keys/keys.ts'
 import type { Leases } from '../locks/leases.ts'

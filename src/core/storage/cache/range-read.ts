@@ -10,8 +10,8 @@ import {
   ViewExpired
 } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import { keyAfter } from '../../../base/protocol/scan.ts'
-import { transientSlab } from '../../../base/protocol/slab.ts'
+import { transientSlab } from '../../../base/protocol/encoding/slab.ts'
+import { keyAfter } from '../../../base/protocol/reads/scan.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'
 import { PREFIX_BYTES, rangeAfter, rangeUpTo, stateKey, subKeyOf } from '../layout/store-keys.ts'
 import { keyOfText } from '../structures/key-text.ts'

@@ -1,4 +1,4 @@
-import { stateSlab } from '../../../base/protocol/slab.ts'
+import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
 import { isHistoryKey } from '../../state/rows/row-keys.ts'
 import { hashKey, KeyTable } from '../structures/key-table.ts'
 import { OffloadedRow, type UnflushedRow } from '../values/offloaded-row.ts'

@@ -1,6 +1,6 @@
 import type { KeyRange, StateWrite } from '../../../base/platform/state-store.ts'
 import { compareBytes, startsWith } from '../../../base/protocol/bytes.ts'
-import { keyAfter } from '../../../base/protocol/scan.ts'
+import { keyAfter } from '../../../base/protocol/reads/scan.ts'
 import { referredBytes } from '../layout/reference.ts'
 import {
   groupOfStateKey,

@@ -1,6 +1,6 @@
 import fs from 'node:fs'
 import { allocateUninitialized } from '../../../base/platform/large-buffers.ts'
-import { Slab } from '../../../base/protocol/slab.ts'
+import { Slab } from '../../../base/protocol/encoding/slab.ts'
 import { inReadThread, onBlockingRead } from './disk-waits.ts'
 import { isFileError } from './file-errors.ts'
 

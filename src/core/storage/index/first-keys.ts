@@ -8,7 +8,7 @@ import {
   type StateStore
 } from '../../../base/platform/state-store.ts'
 import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
-import { keyAfter } from '../../../base/protocol/scan.ts'
+import { keyAfter } from '../../../base/protocol/reads/scan.ts'
 import type { RecordPart, UsedRow } from '../../state/rows/rows.ts'
 import type { ChangeOrder } from '../cache/change-order.ts'
 import type { GroupCache } from '../cache/group-cache.ts'

@@ -1,7 +1,7 @@
 import { crc32 } from '../../../base/platform/crc32.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { u32At } from '../../../base/protocol/bytes.ts'
-import { transientSlab } from '../../../base/protocol/slab.ts'
+import { transientSlab } from '../../../base/protocol/encoding/slab.ts'
 import { DATA_PREFIX } from '../../state/rows/row-keys.ts'
 import { KEY_INDEX_PREFIX, PREFIX_BYTES, prefixRange } from './store-keys.ts'
 

@@ -1,7 +1,7 @@
 import { crc32 } from '../../../base/platform/crc32.ts'
 import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { concatBytes, putU32, u32At } from '../../../base/protocol/bytes.ts'
-import { transientSlab } from '../../../base/protocol/slab.ts'
+import { transientSlab } from '../../../base/protocol/encoding/slab.ts'
 
 /*
  * A reference takes the place of a value that is in a value file:

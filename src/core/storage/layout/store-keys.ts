@@ -1,17 +1,17 @@
 import type { KeyRange, StateStore } from '../../../base/platform/state-store.ts'
 import { ByteReader, ByteWriter, concatBytes, putU32, u32At } from '../../../base/protocol/bytes.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
   converted,
   extensible,
   u8,
   u32,
   type ValueOf
-} from '../../../base/protocol/layout/layout.ts'
-import { struct } from '../../../base/protocol/layout/struct.ts'
+} from '../../../base/protocol/encoding/layout.ts'
+import { transientSlab } from '../../../base/protocol/encoding/slab.ts'
+import { struct } from '../../../base/protocol/encoding/struct.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import { keyAfter } from '../../../base/protocol/scan.ts'
-import { transientSlab } from '../../../base/protocol/slab.ts'
+import { keyAfter } from '../../../base/protocol/reads/scan.ts'
 import { DATA_PREFIX } from '../../state/rows/row-keys.ts'
 
 /*

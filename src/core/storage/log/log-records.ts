@@ -1,9 +1,9 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { crc32 } from '../../../base/platform/crc32.ts'
 import { Malformed, NO_BYTES } from '../../../base/protocol/bytes.ts'
+import { type Layout, list, type ValueOf, varint } from '../../../base/protocol/encoding/layout.ts'
+import { ifFields, orElse, struct } from '../../../base/protocol/encoding/struct.ts'
 import type { LogId } from '../../../base/protocol/ids.ts'
-import { type Layout, list, type ValueOf, varint } from '../../../base/protocol/layout/layout.ts'
-import { ifFields, orElse, struct } from '../../../base/protocol/layout/struct.ts'
 import { NESTED_SNAPSHOT } from '../../raft/codec.ts'
 import type {
   Entry,

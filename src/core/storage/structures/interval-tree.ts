@@ -1,5 +1,5 @@
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import type { KeySpan } from '../../../base/protocol/scan.ts'
+import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 
 interface Node<T> {
   readonly item: T

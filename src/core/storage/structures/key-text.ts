@@ -1,4 +1,4 @@
-import { transientSlab } from '../../../base/protocol/slab.ts'
+import { transientSlab } from '../../../base/protocol/encoding/slab.ts'
 
 /** Converts a key to a Map key with one character per byte (0.1 µs for 28 bytes). */
 export function keyText(key: Uint8Array): string {

@@ -1,8 +1,8 @@
 import { free } from '../../../base/platform/large-buffers.ts'
 import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { putU32, u32At } from '../../../base/protocol/bytes.ts'
-import { HAS_EXPIRY, HASH_BYTES, headerLength } from '../../../base/protocol/key-record.ts'
-import { transientSlab } from '../../../base/protocol/slab.ts'
+import { transientSlab } from '../../../base/protocol/encoding/slab.ts'
+import { HAS_EXPIRY, HASH_BYTES, headerLength } from '../../../base/protocol/keys/record.ts'
 import { hashKey } from '../structures/key-table.ts'
 
 /*

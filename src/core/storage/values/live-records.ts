@@ -1,7 +1,7 @@
 import { crc32 } from '../../../base/platform/crc32.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
 import { ByteWriter, u32At } from '../../../base/protocol/bytes.ts'
-import { bytes, listToEnd, pair, varint } from '../../../base/protocol/layout/layout.ts'
+import { bytes, listToEnd, pair, varint } from '../../../base/protocol/encoding/layout.ts'
 import type { FileNumber } from '../layout/reference.ts'
 import { liveBytesKey, PREFIX_BYTES } from '../layout/store-keys.ts'
 

@@ -1,6 +1,6 @@
 import { crc32 } from '../../../base/platform/crc32.ts'
 import { type StateWrite, VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
-import { stateSlab } from '../../../base/protocol/slab.ts'
+import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
 
 /** Where the bytes of an offloaded row are. */
 export interface RowLocation {

@@ -7,7 +7,7 @@ import {
   isTemporaryFault,
   isUnwritable
 } from '../../../base/platform/disk.ts'
-import { transientSlab } from '../../../base/protocol/slab.ts'
+import { transientSlab } from '../../../base/protocol/encoding/slab.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'
 import { fetchAll } from '../disk/fetch-all.ts'
 import { CRC_32, flipBit, locateFlippedBit } from '../disk/flipped-bit.ts'

@@ -1,5 +1,5 @@
+import { INVALID_BYTE_OFFSET, losslessText } from '../../../base/protocol/encoding/lossless-text.ts'
 import type { JsonKey } from '../../../base/protocol/inspection/api.ts'
-import { INVALID_BYTE_OFFSET, losslessText } from '../../../base/protocol/lossless-text.ts'
 
 /** Bytes as a string with one character per byte, so that `<` and `startsWith` compare bytes. */
 export type ByteString = string

@@ -1,3 +1,4 @@
+import { WEIGHT_TEXT } from '../../../base/protocol/cluster/preferences.ts'
 import {
   EPOCH,
   NODE,
@@ -6,7 +7,6 @@ import {
   settingSchemas
 } from '../../../base/protocol/inspection/status.ts'
 import { WEIGHT_BOUNDS } from '../../../base/protocol/limits.ts'
-import { WEIGHT_TEXT } from '../../../base/protocol/preferences.ts'
 import { settingRows } from '../../../base/protocol/settings/table.ts'
 import { json, jsonBody, strictObject } from './schemas.ts'
 import type { ResponseShape } from './types.ts'

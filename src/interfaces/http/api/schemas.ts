@@ -1,4 +1,4 @@
-import { CONTENT_ENCODING_PATTERN } from '../../../base/protocol/attributes.ts'
+import { CONTENT_ENCODING_PATTERN } from '../../../base/protocol/keys/attributes.ts'
 import {
   CONTENT_ENCODING_LENGTH_MAX,
   TIMEOUT_MS_DEFAULT,

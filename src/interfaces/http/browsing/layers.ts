@@ -1,6 +1,6 @@
 import { utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { Layer } from '../../../base/protocol/inspection/api.ts'
-import { JOB_KEYS } from '../../../base/protocol/queue.ts'
+import { JOB_KEYS } from '../../../base/protocol/queue/jobs.ts'
 import { bytes } from '../../../client/codecs/codecs.ts'
 import { layerNameOf, MARKER, possiblePrefixes } from '../../../client/keys/claim-prefix.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'

@@ -1,7 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { LiveTopics } from '../../../base/protocol/inspection/api.ts'
-import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
 import type { Action } from '../../../core/auth/permissions.ts'
 import { READ_USAGE, rangeAction } from '../../../core/auth/rules.ts'
 import { clusterStatus } from '../../../core/placement/status/cluster-status.ts'

@@ -1,7 +1,7 @@
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import { hex } from '../../../base/protocol/ids.ts'
-import type { WatchPage } from '../../../base/protocol/watch.ts'
+import type { WatchPage } from '../../../base/protocol/reads/watch.ts'
 import type { PollSender } from '../../../client/operations/watches/watch-polls.ts'
 import type { CallOutcome } from '../../../client/routing/calls/types.ts'
 

@@ -1,8 +1,8 @@
 import { Buffer } from 'node:buffer'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realTimers } from '../../../base/platform/system.ts'
-import { type Corrected, dateOfStamp } from '../../../base/protocol/dates.ts'
-import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import { type Corrected, dateOfStamp } from '../../../base/protocol/history/dates.ts'
+import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import type {
   OpenWatch,
   OpenWatchItem

@@ -1,12 +1,12 @@
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { OperatorChange } from '../../../base/protocol/cluster-operation.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { OperatorChange } from '../../../base/protocol/cluster/operation.ts'
+import { isWeight, WEIGHT_TEXT, zonesProblem } from '../../../base/protocol/cluster/preferences.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
+import type { IdempotentRequest } from '../../../base/protocol/commands/idempotency.ts'
 import { failure } from '../../../base/protocol/errors.ts'
-import { PROTOCOL_VERSION } from '../../../base/protocol/handshake.ts'
-import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
-import { isWeight, WEIGHT_TEXT, zonesProblem } from '../../../base/protocol/preferences.ts'
+import { PROTOCOL_VERSION } from '../../../base/protocol/links/handshake.ts'
 import {
   changeCluster,
   type PlacementStatusOutcome

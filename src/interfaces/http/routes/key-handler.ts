@@ -2,9 +2,9 @@ import type { IncomingHttpHeaders, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock } from '../../../base/platform/system.ts'
+import type { LockCheck } from '../../../base/protocol/commit/transaction.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
-import { type DataOperation, keepsTtl } from '../../../base/protocol/key-operation.ts'
-import type { LockCheck } from '../../../base/protocol/transaction.ts'
+import { type DataOperation, keepsTtl } from '../../../base/protocol/keys/operation.ts'
 import type {
   FencedChange,
   FencedOutcome

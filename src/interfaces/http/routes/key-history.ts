@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { type Corrected, dateOfStamp } from '../../../base/protocol/dates.ts'
-import { bytesOfChange, type WatchedChange } from '../../../base/protocol/watch.ts'
+import { type Corrected, dateOfStamp } from '../../../base/protocol/history/dates.ts'
+import { bytesOfChange, type WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import {
   type KeyHistory,
   type KeyHistoryOutcome,

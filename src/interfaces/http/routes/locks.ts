@@ -1,10 +1,10 @@
 import type { ServerResponse } from 'node:http'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
+import type { IdempotentRequest } from '../../../base/protocol/commands/idempotency.ts'
+import type { Renewal } from '../../../base/protocol/commands/lock.ts'
 import { CODES, failure } from '../../../base/protocol/errors.ts'
-import type { IdempotentRequest } from '../../../base/protocol/idempotency.ts'
 import { LOCK_OWNER_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import type { Renewal } from '../../../base/protocol/lock.ts'
 import {
   LOCK_TTL_MS_DEFAULT,
   LOCK_WAIT_MS_DEFAULT,

@@ -1,12 +1,12 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { failure } from '../../../base/protocol/errors.ts'
-import { partitionOfGroup } from '../../../base/protocol/ids.ts'
-import type { Result } from '../../../base/protocol/result.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
 import {
   formatTransactionId,
   parseTransactionId,
   type TransactionRef
-} from '../../../base/protocol/transaction.ts'
+} from '../../../base/protocol/commit/transaction.ts'
+import { failure } from '../../../base/protocol/errors.ts'
+import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { TransactionOutcome } from '../../../client/operations/transactions/transaction-steps.ts'
 import type { CallOutcome, MayHold, ObservedGroup } from '../../../client/routing/calls/types.ts'
 import type { BackendOf } from '../access/http-access.ts'

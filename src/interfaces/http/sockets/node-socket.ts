@@ -5,7 +5,7 @@ import { ABORT_MESSAGES, type InputBudget } from '../../../base/platform/input-b
 import { turnEnd } from '../../../base/platform/system.ts'
 import { concatBytes } from '../../../base/protocol/bytes.ts'
 import { FRAME_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import { SOCKET_LOGIN_BYTES_MAX } from '../../../base/protocol/socket-login.ts'
+import { SOCKET_LOGIN_BYTES_MAX } from '../../../base/protocol/links/socket-login.ts'
 import { DRAINED_BYTES, RECEIVING_BYTES_MIN } from '../../../base/transport/transport.ts'
 import type { ClientSocket, SocketEvents } from '../../../core/server/access/socket-clients.ts'
 import { MessageFilter } from './message-filter.ts'

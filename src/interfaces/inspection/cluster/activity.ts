@@ -8,8 +8,8 @@ import type {
   SlowRequests,
   TransactionList
 } from '../../../base/protocol/inspection/api.ts'
-import { listQueues } from '../../../base/protocol/inspection/queue-selection.ts'
-import { partitionOf, partitionOfPrefix } from '../../../base/protocol/partitioning.ts'
+import { partitionOf, partitionOfPrefix } from '../../../base/protocol/keys/partitioning.ts'
+import { listQueues } from '../../../base/protocol/queue/selection.ts'
 import { LISTED_KEYS_MAX } from '../node/transactions.ts'
 import { LOCK_ORDERS } from '../ordering.ts'
 import { type KeyText, keyBytes, type LockFilter, type Reports } from '../queries.ts'

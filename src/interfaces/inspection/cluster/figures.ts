@@ -8,7 +8,7 @@ import type {
   ClusterStats,
   Rates
 } from '../../../base/protocol/inspection/api.ts'
-import { partitionOf } from '../../../base/protocol/partitioning.ts'
+import { partitionOf } from '../../../base/protocol/keys/partitioning.ts'
 import { homePrefix, OVERSIZED_ADVICE } from '../../../client/redis/key-layout.ts'
 import {
   addCounts,

@@ -1,6 +1,6 @@
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
-import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
 import { keyText } from '../../../core/state/rows/row-keys.ts'
 import { byKey, FirstItems } from '../ordering.ts'
 import {

@@ -1,6 +1,6 @@
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
-import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster-operation.ts'
-import type { ClusterView } from '../../../base/protocol/cluster-view.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster/operation.ts'
+import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
 import { errorOf, failure, invalid } from '../../../base/protocol/errors.ts'
 import {
   groupOfPartition,

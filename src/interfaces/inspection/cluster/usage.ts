@@ -4,7 +4,7 @@ import {
   type UsageReport,
   type UserUsage
 } from '../../../base/protocol/access/usage-report.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { errorOf, isDenial } from '../../../base/protocol/errors.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { CallOutcome } from '../../../client/routing/calls/types.ts'

@@ -1,5 +1,5 @@
 import { startsWith } from '../../../base/protocol/bytes.ts'
-import { decodeRecord, type KeyChange } from '../../../base/protocol/key-record.ts'
+import { decodeRecord, type KeyChange } from '../../../base/protocol/keys/record.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { Watches } from '../../../core/replication/watches/watches.ts'
 import { dataKey, keyText, userKeyOf } from '../../../core/state/rows/row-keys.ts'

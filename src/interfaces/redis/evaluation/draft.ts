@@ -1,6 +1,6 @@
 import type { Random } from '../../../base/platform/random.ts'
 import { type GroupId, hex } from '../../../base/protocol/ids.ts'
-import { DATA_CODEC, type DataOperation } from '../../../base/protocol/key-operation.ts'
+import { DATA_CODEC, type DataOperation } from '../../../base/protocol/keys/operation.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { KeyRevision } from '../../../base/protocol/redis/operations.ts'
 import {

@@ -6,8 +6,8 @@ import {
   maybe,
   type ValueOf,
   varint
-} from '../../../base/protocol/layout/layout.ts'
-import { struct } from '../../../base/protocol/layout/struct.ts'
+} from '../../../base/protocol/encoding/layout.ts'
+import { struct } from '../../../base/protocol/encoding/struct.ts'
 import { PAGE_SET } from '../../../base/protocol/redis/pages.ts'
 import { messageOf } from '../../../client/redis/codec.ts'
 

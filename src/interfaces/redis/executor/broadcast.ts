@@ -1,8 +1,8 @@
 import type { Cancel, Timers } from '../../../base/platform/clock.ts'
 import type { Random } from '../../../base/platform/random.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
-import { encodeFrame, FRAME } from '../../../base/protocol/frame.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import { encodeFrame, FRAME } from '../../../base/protocol/links/frame.ts'
 import type { Message } from '../../../client/redis/call.ts'
 import { Decoder, Encoder, readReply, replyBytes, writeReply } from '../../../client/redis/codec.ts'
 import {

@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
+import { RESULT, type Result } from '../../../base/protocol/commands/result.ts'
 import type { Answer } from '../../../base/protocol/redis/operations.ts'
-import { RESULT, type Result } from '../../../base/protocol/result.ts'
 import { encodeOutcomes, type Outcomes } from '../../../client/redis/messages.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import {

@@ -1,6 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { unlessMalformed } from '../../../base/protocol/bytes.ts'
-import type { KeyChange, KeyRecord } from '../../../base/protocol/key-record.ts'
+import type { KeyChange, KeyRecord } from '../../../base/protocol/keys/record.ts'
 import { hasExpiryHeader, sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { type RedisKey, redisKeyOf } from '../../../client/redis/key-layout.ts'

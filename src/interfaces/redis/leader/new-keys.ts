@@ -1,4 +1,4 @@
-import type { KeyChange } from '../../../base/protocol/key-record.ts'
+import type { KeyChange } from '../../../base/protocol/keys/record.ts'
 import {
   prefixOfSection,
   SECTIONS,

@@ -1,4 +1,4 @@
-import type { KeyRecord } from '../../../base/protocol/key-record.ts'
+import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'

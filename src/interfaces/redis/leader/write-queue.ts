@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { KeyChange } from '../../../base/protocol/key-record.ts'
-import type { Result } from '../../../base/protocol/result.ts'
+import type { Result } from '../../../base/protocol/commands/result.ts'
+import type { KeyChange } from '../../../base/protocol/keys/record.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { type Call, completed } from '../../../client/redis/call.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'

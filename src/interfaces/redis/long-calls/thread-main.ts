@@ -1,7 +1,7 @@
 import { parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads'
 import { measureThread } from '../../../base/platform/process-usage.ts'
 import { realClock, systemRandom } from '../../../base/platform/system.ts'
-import { loadHash } from '../../../base/protocol/partitioning.ts'
+import { loadHash } from '../../../base/protocol/keys/partitioning.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'
 import { interrupt } from '../evaluation/call-runner.ts'
 import { CommandTable } from '../evaluation/commands.ts'

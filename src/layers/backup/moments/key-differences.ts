@@ -6,7 +6,7 @@ import {
   prefixedSpan,
   type ScanEntry,
   spanOfPrefix
-} from '../../../base/protocol/scan.ts'
+} from '../../../base/protocol/reads/scan.ts'
 import { MARKER } from '../../../client/keys/claim-prefix.ts'
 import { mapConcurrently } from '../../files/window.ts'
 import { rename, type Selection } from '../../loading/selection.ts'

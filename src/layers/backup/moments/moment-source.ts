@@ -1,4 +1,4 @@
-import { type KeySpan, spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { type KeySpan, spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
 import { groupsOf } from '../../../client/calls/arguments.ts'
 import type { BackupContext, Moment } from '../../../client/operations/moments/cut.ts'
 import { MomentReader } from '../../../client/operations/moments/moment-reader.ts'

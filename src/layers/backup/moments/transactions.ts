@@ -1,7 +1,7 @@
-import { isRevert, SINGLE_COMMAND } from '../../../base/protocol/origin.ts'
-import { partitionOf } from '../../../base/protocol/partitioning.ts'
-import type { Stamp } from '../../../base/protocol/stamp.ts'
-import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
+import { isRevert, SINGLE_COMMAND } from '../../../base/protocol/keys/origin.ts'
+import { partitionOf } from '../../../base/protocol/keys/partitioning.ts'
+import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 
 /** The writes of one transaction, or of one command outside a transaction. */

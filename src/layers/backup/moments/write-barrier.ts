@@ -3,7 +3,7 @@ import {
   BARRIER_LEASE_MS,
   type BarrierId,
   type BarrierStep
-} from '../../../base/protocol/barrier.ts'
+} from '../../../base/protocol/backup/barrier.ts'
 import { errorOf, type Failure, failure } from '../../../base/protocol/errors.ts'
 import { type GroupId, hex } from '../../../base/protocol/ids.ts'
 import { toPromise } from '../../../client/calls/promises.ts'

@@ -1,5 +1,5 @@
 import { errorOf, failure } from '../../../base/protocol/errors.ts'
-import { hash64 } from '../../../base/protocol/partitioning.ts'
+import { hash64 } from '../../../base/protocol/keys/partitioning.ts'
 
 /** What an undo knows about the present of a key. */
 export interface KeyState {

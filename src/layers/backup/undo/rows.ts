@@ -1,6 +1,6 @@
 import { concatBytes, startsWith, utf8 } from '../../../base/protocol/bytes.ts'
-import type { KeyCheck } from '../../../base/protocol/transaction.ts'
-import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import type { KeyCheck } from '../../../base/protocol/commit/transaction.ts'
+import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { hasCode } from '../../../client/calls/promises.ts'
 import type { Cluster } from '../../loading/stores/locate.ts'
 import { keysIn } from '../../loading/stores/row-writer.ts'

@@ -1,6 +1,6 @@
 import { startsWith, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import { invalid } from '../../../base/protocol/errors.ts'
-import type { WatchedChange } from '../../../base/protocol/watch.ts'
+import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { MARKER } from '../../../client/keys/claim-prefix.ts'
 import { toByteString } from '../../../client/redis/byte-string.ts'
 import { redisKeyOf } from '../../../client/redis/key-layout.ts'

@@ -1,5 +1,5 @@
 import { equalBytes } from '../../../base/protocol/bytes.ts'
-import { hash64 } from '../../../base/protocol/partitioning.ts'
+import { hash64 } from '../../../base/protocol/keys/partitioning.ts'
 
 /** This many hashes take 32 MiB. */
 const HASHES_MAX = 4_000_000

@@ -1,4 +1,4 @@
-import { clusterTimeOf } from '../../../base/protocol/dates.ts'
+import { clusterTimeOf } from '../../../base/protocol/history/dates.ts'
 import type { KeyMesh } from '../../../client/api/api.ts'
 import type { CallOptions } from '../../../client/api/key-api.ts'
 import { internalsOf } from '../../../client/calls/internals.ts'

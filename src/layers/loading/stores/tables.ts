@@ -1,5 +1,5 @@
 import { concatBytes, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
-import { spanOfPrefix } from '../../../base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
 import { refusal } from '../../moments/cluster.ts'
 import { batched, itemsOf } from '../../moments/merge.ts'
 import {

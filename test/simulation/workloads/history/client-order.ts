@@ -1,5 +1,9 @@
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { STAMP_LEAD_MS_MAX, type Stamp, stampAt } from '../../../../src/base/protocol/stamp.ts'
+import {
+  STAMP_LEAD_MS_MAX,
+  type Stamp,
+  stampAt
+} from '../../../../src/base/protocol/history/stamp.ts'
 import type { CallOperation, CallOutcome } from '../../../../src/client/routing/calls/types.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
 import type { Caller } from '../../harness/callers.ts'

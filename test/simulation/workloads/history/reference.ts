@@ -1,6 +1,6 @@
-import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../../src/base/protocol/cluster/map.ts'
 import type { Failure } from '../../../../src/base/protocol/errors.ts'
-import type { Stamp } from '../../../../src/base/protocol/stamp.ts'
+import type { Stamp } from '../../../../src/base/protocol/history/stamp.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
 import type { ChangeInvariants } from '../../../support/simulation/invariants/changes.ts'
 import { keyNameOf } from '../../../support/simulation/invariants/transaction-parts.ts'

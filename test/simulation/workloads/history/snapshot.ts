@@ -1,10 +1,10 @@
 import { compareBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../../src/base/protocol/cluster/map.ts'
 import type { Failure } from '../../../../src/base/protocol/errors.ts'
+import type { Stamp } from '../../../../src/base/protocol/history/stamp.ts'
 import { hex, partitionOfGroup } from '../../../../src/base/protocol/ids.ts'
-import { HASH_BYTES } from '../../../../src/base/protocol/key-record.ts'
-import type { ScanEntry } from '../../../../src/base/protocol/scan.ts'
-import type { Stamp } from '../../../../src/base/protocol/stamp.ts'
+import { HASH_BYTES } from '../../../../src/base/protocol/keys/record.ts'
+import type { ScanEntry } from '../../../../src/base/protocol/reads/scan.ts'
 import {
   type BackupContext,
   ClusterCut,

@@ -1,4 +1,4 @@
-import type { Stamp } from '../../../../src/base/protocol/stamp.ts'
+import type { Stamp } from '../../../../src/base/protocol/history/stamp.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
 import type { SimulatedCluster } from '../../../support/simulation/simulated-cluster.ts'
 import { mayBeShortened, requestChange, stepToHistory } from '../../faults/history.ts'

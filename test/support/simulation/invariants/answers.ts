@@ -1,5 +1,5 @@
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
-import type { Consistency } from '../../../../src/base/protocol/request.ts'
+import type { Consistency } from '../../../../src/base/protocol/links/request.ts'
 import type { Index } from '../../../../src/core/raft/types.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
 import type { PartitionInvariants } from './partitions.ts'

@@ -1,5 +1,5 @@
-import type { Operation } from '../../../../src/base/protocol/command.ts'
-import type { Result } from '../../../../src/base/protocol/result.ts'
+import type { Operation } from '../../../../src/base/protocol/commands/command.ts'
+import type { Result } from '../../../../src/base/protocol/commands/result.ts'
 
 /**
  * The fencing tokens that are invalid from this command on. The state after an entry does not show

@@ -1,15 +1,15 @@
+import { isSealedEpoch } from '../../../../src/base/protocol/backup/seal.ts'
 import { startsWith } from '../../../../src/base/protocol/bytes.ts'
 import {
   type Command,
   decodeCommand,
   type Operation
-} from '../../../../src/base/protocol/command.ts'
+} from '../../../../src/base/protocol/commands/command.ts'
+import type { LockName } from '../../../../src/base/protocol/commands/lock.ts'
+import { partsOf, singleWriteOf } from '../../../../src/base/protocol/commands/operations.ts'
+import type { Result } from '../../../../src/base/protocol/commands/result.ts'
+import type { LockCheck, Work } from '../../../../src/base/protocol/commit/transaction.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
-import type { LockName } from '../../../../src/base/protocol/lock.ts'
-import { partsOf, singleWriteOf } from '../../../../src/base/protocol/operations.ts'
-import type { Result } from '../../../../src/base/protocol/result.ts'
-import { isSealedEpoch } from '../../../../src/base/protocol/seal.ts'
-import type { LockCheck, Work } from '../../../../src/base/protocol/transaction.ts'
 import type { Entry, Index } from '../../../../src/core/raft/types.ts'
 import type { LockEntry, LockRecord } from '../../../../src/core/state/locks/locks.ts'
 import { decodeBody } from '../../../../src/core/state/log/log-entry.ts'

@@ -1,4 +1,4 @@
-import { GROUPS_MAX } from '../../../../src/base/protocol/cluster-map.ts'
+import { GROUPS_MAX } from '../../../../src/base/protocol/cluster/map.ts'
 import type { GroupId, ReplicaId } from '../../../../src/base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../../src/core/raft/codec.ts'
 import type { LogPort } from '../../../../src/core/replication/partition/replica-port.ts'

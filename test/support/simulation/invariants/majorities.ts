@@ -1,4 +1,4 @@
-import type { Member } from '../../../../src/base/protocol/cluster-map.ts'
+import type { Member } from '../../../../src/base/protocol/cluster/map.ts'
 import type { NodeId } from '../../../../src/base/protocol/ids.ts'
 import type { Configuration } from '../../../../src/core/raft/types.ts'
 

@@ -1,4 +1,4 @@
-import type { Member } from '../../../../src/base/protocol/cluster-map.ts'
+import type { Member } from '../../../../src/base/protocol/cluster/map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../../../src/base/protocol/ids.ts'
 import { decodeConfiguration } from '../../../../src/core/raft/codec.ts'
 import type {

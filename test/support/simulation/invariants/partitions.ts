@@ -4,10 +4,10 @@ import {
   encodeCommand,
   type Operation,
   operationTypeOf
-} from '../../../../src/base/protocol/command.ts'
+} from '../../../../src/base/protocol/commands/command.ts'
+import type { Result, Vote } from '../../../../src/base/protocol/commands/result.ts'
+import type { Part, TransactionId } from '../../../../src/base/protocol/commit/transaction.ts'
 import type { GroupId, ReplicaId } from '../../../../src/base/protocol/ids.ts'
-import type { Result, Vote } from '../../../../src/base/protocol/result.ts'
-import type { Part, TransactionId } from '../../../../src/base/protocol/transaction.ts'
 import type { Entry, Index, Term } from '../../../../src/core/raft/types.ts'
 import type { LogPort } from '../../../../src/core/replication/partition/replica-port.ts'
 import { decodeBody, encodeBody } from '../../../../src/core/state/log/log-entry.ts'

@@ -1,7 +1,7 @@
-import type { Command } from '../../../../src/base/protocol/command.ts'
-import { isYes, type Result, type Vote } from '../../../../src/base/protocol/result.ts'
-import type { Chain, Member } from '../../../../src/base/protocol/round-steps.ts'
-import type { Part, TransactionId } from '../../../../src/base/protocol/transaction.ts'
+import type { Command } from '../../../../src/base/protocol/commands/command.ts'
+import { isYes, type Result, type Vote } from '../../../../src/base/protocol/commands/result.ts'
+import type { Chain, Member } from '../../../../src/base/protocol/commit/round-steps.ts'
+import type { Part, TransactionId } from '../../../../src/base/protocol/commit/transaction.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'
 
 export interface VotedChain<M extends Member> {

@@ -1,5 +1,5 @@
 import type { ReplicaId } from '../../../../src/base/protocol/ids.ts'
-import type { ConfirmGroup } from '../../../../src/base/protocol/node-messages.ts'
+import type { ConfirmGroup } from '../../../../src/base/protocol/links/node-messages.ts'
 import type { Configuration, Term } from '../../../../src/core/raft/types.ts'
 import type { PendingRead } from '../../../../src/core/replication/partition/apply-waits.ts'
 import type { LogPort } from '../../../../src/core/replication/partition/replica-port.ts'

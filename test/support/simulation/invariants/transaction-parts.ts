@@ -1,8 +1,12 @@
+import type { KeyResult } from '../../../../src/base/protocol/commands/result.ts'
+import type {
+  Check,
+  TransactionId,
+  Work
+} from '../../../../src/base/protocol/commit/transaction.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
-import { type DataOperation, keepsTtl } from '../../../../src/base/protocol/key-operation.ts'
+import { type DataOperation, keepsTtl } from '../../../../src/base/protocol/keys/operation.ts'
 import { type Section, sectionOfKey } from '../../../../src/base/protocol/redis/databases.ts'
-import type { KeyResult } from '../../../../src/base/protocol/result.ts'
-import type { Check, TransactionId, Work } from '../../../../src/base/protocol/transaction.ts'
 import type { Index } from '../../../../src/core/raft/types.ts'
 import type { Grant, GroupTime, KeyChange } from './key-histories.ts'
 

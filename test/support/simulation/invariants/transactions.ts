@@ -1,37 +1,40 @@
 import type { BackupOperation, Restore } from '../../../../src/base/protocol/backup/operation.ts'
+import { isSealBarrier } from '../../../../src/base/protocol/backup/seal.ts'
 import {
   type Command,
   decodeCommand,
   type Operation,
   sessionOf
-} from '../../../../src/base/protocol/command.ts'
-import { type GroupId, SYSTEM_GROUP } from '../../../../src/base/protocol/ids.ts'
-import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import { isDataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import type { LockOperation } from '../../../../src/base/protocol/lock.ts'
-import { CHUNK } from '../../../../src/base/protocol/redis/chunks.ts'
-import type { FlushSections } from '../../../../src/base/protocol/redis/databases.ts'
-import {
-  ONLY_IF_UNCHANGED,
-  type StoreBatch,
-  type StoreChunks
-} from '../../../../src/base/protocol/redis/operations.ts'
-import type { KeyResult, Result, Vote } from '../../../../src/base/protocol/result.ts'
-import type { DecidedMember, RoundStepOf } from '../../../../src/base/protocol/round-steps.ts'
-import { isSealBarrier } from '../../../../src/base/protocol/seal.ts'
+} from '../../../../src/base/protocol/commands/command.ts'
+import type { LockOperation } from '../../../../src/base/protocol/commands/lock.ts'
+import type { KeyResult, Result, Vote } from '../../../../src/base/protocol/commands/result.ts'
+import type {
+  DecidedMember,
+  RoundStepOf
+} from '../../../../src/base/protocol/commit/round-steps.ts'
 import {
   type Check,
   type Part as GroupWork,
   keysOfWork,
   type TransactionId,
   type Work
-} from '../../../../src/base/protocol/transaction.ts'
+} from '../../../../src/base/protocol/commit/transaction.ts'
+import { type GroupId, SYSTEM_GROUP } from '../../../../src/base/protocol/ids.ts'
+import type { DataOperation } from '../../../../src/base/protocol/keys/operation.ts'
+import { isDataOperation } from '../../../../src/base/protocol/keys/operation.ts'
+import type { FlushSections } from '../../../../src/base/protocol/redis/databases.ts'
+import {
+  ONLY_IF_UNCHANGED,
+  type StoreBatch,
+  type StoreChunks
+} from '../../../../src/base/protocol/redis/operations.ts'
 import type { Entry } from '../../../../src/core/raft/types.ts'
 import type {
   IntentResolver,
   TransactionStatus
 } from '../../../../src/core/replication/partition/intent-resolver.ts'
 import { decodeBody } from '../../../../src/core/state/log/log-entry.ts'
+import { CHUNK } from '../../../../src/core/state/redis/chunks.ts'
 import { transactionName } from '../../../../src/core/state/rows/row-keys.ts'
 import type { ApplyResult, StateMachine } from '../../../../src/core/state/state-machine.ts'
 import { Violation } from '../../../../src/testing/simulation/violation.ts'

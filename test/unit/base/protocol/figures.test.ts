@@ -2,14 +2,14 @@ import { describe, expect, test } from 'vitest'
 import { CLIENT_REPORT } from '../../../../src/base/protocol/access/client-report.ts'
 import { USAGE_REPORT } from '../../../../src/base/protocol/access/usage-report.ts'
 import { ByteReader, ByteWriter } from '../../../../src/base/protocol/bytes.ts'
+import { PARTITION_BYTES } from '../../../../src/base/protocol/cluster/partition-sizes.ts'
 import { NODE_LOAD } from '../../../../src/base/protocol/health/load.ts'
 import {
   decodeHealthReport,
   encodeHealthReport,
   NO_PROBLEMS
 } from '../../../../src/base/protocol/health/report.ts'
-import { HISTORY_STATUS } from '../../../../src/base/protocol/history-status.ts'
-import { PARTITION_BYTES } from '../../../../src/base/protocol/partition-sizes.ts'
+import { HISTORY_STATUS } from '../../../../src/base/protocol/history/status.ts'
 
 // Goal: no load, rate, age or size fails an assertion, or makes its receiver reject the message.
 

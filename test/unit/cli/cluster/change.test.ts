@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { PlacementStatus } from '../../../../src/base/protocol/cluster-operation.ts'
+import type { PlacementStatus } from '../../../../src/base/protocol/cluster/operation.ts'
 import type { HealthReport } from '../../../../src/base/protocol/health/report.ts'
 import {
   countUnderReplicated,

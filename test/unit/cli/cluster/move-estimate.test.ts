@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { PlacementStatus } from '../../../../src/base/protocol/cluster-operation.ts'
+import type { PlacementStatus } from '../../../../src/base/protocol/cluster/operation.ts'
 import { NO_PROBLEMS } from '../../../../src/base/protocol/health/report.ts'
 import { MoveEstimate } from '../../../../src/cli/cluster/move-estimate.ts'
 import { clusterMap, nodeRecord } from '../../../support/state/cluster-maps.ts'

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest'
 import type {
   OperatorChange,
   PlacementStatus
-} from '../../../../src/base/protocol/cluster-operation.ts'
-import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
+} from '../../../../src/base/protocol/cluster/operation.ts'
+import type { ClusterView } from '../../../../src/base/protocol/cluster/view.ts'
 import { planResult } from '../../../../src/cli/cluster/plan.ts'
 import { parseSetting } from '../../../../src/cli/cluster/set.ts'
 import { computePlan } from '../../../../src/core/placement/status/preview.ts'

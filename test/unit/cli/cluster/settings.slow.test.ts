@@ -5,10 +5,10 @@ import {
   type ClusterMap,
   decodeClusterMap,
   encodeClusterMap
-} from '../../../../src/base/protocol/cluster-map.ts'
-import { decodeCommand, encodeCommand } from '../../../../src/base/protocol/command.ts'
-import { commandSince } from '../../../../src/base/protocol/formats.ts'
-import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
+} from '../../../../src/base/protocol/cluster/map.ts'
+import { decodeCommand, encodeCommand } from '../../../../src/base/protocol/commands/command.ts'
+import { commandSince } from '../../../../src/base/protocol/links/formats.ts'
+import { PROTOCOL_VERSION } from '../../../../src/base/protocol/links/handshake.ts'
 import {
   type NewSettings,
   SETTINGS,

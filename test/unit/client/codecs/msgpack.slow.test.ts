@@ -3,7 +3,7 @@ import { runInNewContext } from 'node:vm'
 import * as fc from 'fast-check'
 import { Packr } from 'msgpackr/pack'
 import { expect, test } from 'vitest'
-import { canonicalInteger } from '../../../../src/base/protocol/attributes.ts'
+import { canonicalInteger } from '../../../../src/base/protocol/keys/attributes.ts'
 import { msgpack } from '../../../../src/client/codecs/msgpack.ts'
 
 const codec = msgpack()

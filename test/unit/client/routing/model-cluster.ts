@@ -1,16 +1,16 @@
 import type { Cancel, Timers } from '../../../../src/base/platform/clock.ts'
 import type { Random } from '../../../../src/base/platform/random.ts'
 import { ByteWriter, concatBytes, utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
-import { type ClusterView, encodeClusterView } from '../../../../src/base/protocol/cluster-view.ts'
-import { type Command, decodeCommand } from '../../../../src/base/protocol/command.ts'
-import { decodeFrame, FRAME } from '../../../../src/base/protocol/frame.ts'
+import { type ClusterView, encodeClusterView } from '../../../../src/base/protocol/cluster/view.ts'
+import { type Command, decodeCommand } from '../../../../src/base/protocol/commands/command.ts'
+import { RESULT } from '../../../../src/base/protocol/commands/result.ts'
+import type { NodeId } from '../../../../src/base/protocol/ids.ts'
+import { decodeFrame, FRAME } from '../../../../src/base/protocol/links/frame.ts'
 import {
   CLIENT_HELLO,
   encodeHello,
   PROTOCOL_VERSION
-} from '../../../../src/base/protocol/handshake.ts'
-import type { NodeId } from '../../../../src/base/protocol/ids.ts'
-import { encodeRead } from '../../../../src/base/protocol/read.ts'
+} from '../../../../src/base/protocol/links/handshake.ts'
 import {
   decodeCancel,
   decodeRelay,
@@ -18,8 +18,8 @@ import {
   encodeReply,
   type Reply,
   type Request
-} from '../../../../src/base/protocol/request.ts'
-import { RESULT } from '../../../../src/base/protocol/result.ts'
+} from '../../../../src/base/protocol/links/request.ts'
+import { encodeRead } from '../../../../src/base/protocol/reads/read.ts'
 import type { Link, TransportHandlers } from '../../../../src/base/transport/transport.ts'
 import type {
   CallOperation,

@@ -1,9 +1,9 @@
 import { utf8Text } from '../../../../src/base/protocol/bytes.ts'
-import type { Command } from '../../../../src/base/protocol/command.ts'
+import type { Command } from '../../../../src/base/protocol/commands/command.ts'
+import type { KeyResult, Result, Vote } from '../../../../src/base/protocol/commands/result.ts'
+import type { Check, Part } from '../../../../src/base/protocol/commit/transaction.ts'
 import type { NodeId } from '../../../../src/base/protocol/ids.ts'
-import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import type { KeyResult, Result, Vote } from '../../../../src/base/protocol/result.ts'
-import type { Check, Part } from '../../../../src/base/protocol/transaction.ts'
+import type { DataOperation } from '../../../../src/base/protocol/keys/operation.ts'
 
 const WINDOW = 1_000_000
 

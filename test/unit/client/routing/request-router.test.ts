@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Reply } from '../../../../src/base/protocol/request.ts'
+import type { Reply } from '../../../../src/base/protocol/links/request.ts'
 import { ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
 import { groupOf, others, warmCluster } from './warm.ts'
 

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { decodeCommand } from '../../../../src/base/protocol/command.ts'
+import { decodeCommand } from '../../../../src/base/protocol/commands/command.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
-import { partitionOf } from '../../../../src/base/protocol/partitioning.ts'
-import type { Request } from '../../../../src/base/protocol/request.ts'
+import { partitionOf } from '../../../../src/base/protocol/keys/partitioning.ts'
+import type { Request } from '../../../../src/base/protocol/links/request.ts'
 import { ModelCluster, NO_FAULTS, NODES } from './model-cluster.ts'
 
 // A transaction is one command with one sequence number, like any other mutation.

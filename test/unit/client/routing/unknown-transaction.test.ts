@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { decodeCommand } from '../../../../src/base/protocol/command.ts'
+import { decodeCommand } from '../../../../src/base/protocol/commands/command.ts'
 import type { CallOperation, CallOutcome } from '../../../../src/client/routing/calls/types.ts'
 import { OneNode } from '../one-node.ts'
 

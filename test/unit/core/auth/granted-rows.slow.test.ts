@@ -2,15 +2,15 @@ import * as fc from 'fast-check'
 import { decodeJwt } from 'jose'
 import { expect, test } from 'vitest'
 import { POLICY } from '../../../../src/base/protocol/access/policy.ts'
-import { concatBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
-import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
 import {
   encodeRowGrants,
   grantedTags,
   metadataOf,
   prefixesOf
-} from '../../../../src/base/protocol/tables/row-grants.ts'
-import { chooseTags } from '../../../../src/base/protocol/tables/shards.ts'
+} from '../../../../src/base/protocol/access/row-grants.ts'
+import { chooseTags } from '../../../../src/base/protocol/access/table-shards.ts'
+import { concatBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
+import { spanOfPrefix } from '../../../../src/base/protocol/reads/scan.ts'
 import { toBase64Url } from '../../../../src/client/auth/base64url.ts'
 import { sha256 } from '../../../../src/client/auth/cryptography.ts'
 import { formatToken } from '../../../../src/client/auth/token.ts'

@@ -1,9 +1,9 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { compareBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
-import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import { type KeySpan, keyAfter, spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
-import { isWithin } from '../../../../src/base/protocol/watch.ts'
+import type { DataOperation } from '../../../../src/base/protocol/keys/operation.ts'
+import { type KeySpan, keyAfter, spanOfPrefix } from '../../../../src/base/protocol/reads/scan.ts'
+import { isWithin } from '../../../../src/base/protocol/reads/watch.ts'
 import {
   ADMIN_PERMISSIONS,
   describeNeed,

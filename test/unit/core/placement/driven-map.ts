@@ -5,10 +5,10 @@ import {
   decodeClusterMap,
   encodeClusterMap,
   type NodeRecord
-} from '../../../../src/base/protocol/cluster-map.ts'
-import type { ClusterChange } from '../../../../src/base/protocol/cluster-operation.ts'
-import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
+} from '../../../../src/base/protocol/cluster/map.ts'
+import type { ClusterChange } from '../../../../src/base/protocol/cluster/operation.ts'
 import { groupOfPartition, type NodeId } from '../../../../src/base/protocol/ids.ts'
+import { PROTOCOL_VERSION } from '../../../../src/base/protocol/links/handshake.ts'
 import { createBootstrapMap } from '../../../../src/core/mesh/membership/membership.ts'
 import type { ClusterHealth } from '../../../../src/core/placement/cluster-health.ts'
 import {

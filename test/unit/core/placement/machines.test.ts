@@ -1,6 +1,6 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { decodeNodeRecord, encodeNodeRecord } from '../../../../src/base/protocol/cluster-map.ts'
+import { decodeNodeRecord, encodeNodeRecord } from '../../../../src/base/protocol/cluster/map.ts'
 import type { PlannedNode } from '../../../../src/core/placement/consistent-hashing/balancing.ts'
 import { plan, planSystem } from '../../../../src/core/placement/consistent-hashing/planner.ts'
 import { scaled } from '../../../scale.ts'

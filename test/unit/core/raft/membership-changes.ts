@@ -1,5 +1,5 @@
 import type { Random } from '../../../../src/base/platform/random.ts'
-import type { Member } from '../../../../src/base/protocol/cluster-map.ts'
+import type { Member } from '../../../../src/base/protocol/cluster/map.ts'
 import { mayRemoveReplica } from '../../../../src/core/placement/moves/membership-change.ts'
 import { enterJoint, leaveJoint } from '../../../../src/core/raft/configuration.ts'
 import type { LogPosition } from '../../../../src/core/state/log/log-layout.ts'

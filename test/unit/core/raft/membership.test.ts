@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Member } from '../../../../src/base/protocol/cluster-map.ts'
+import type { Member } from '../../../../src/base/protocol/cluster/map.ts'
 import { encodeConfiguration } from '../../../../src/core/raft/codec.ts'
 import { LIMITS } from '../../../support/raft/limits.ts'
 import {

@@ -1,5 +1,5 @@
 import { seededRandom } from '../../../../src/base/platform/random.ts'
-import type { Member } from '../../../../src/base/protocol/cluster-map.ts'
+import type { Member } from '../../../../src/base/protocol/cluster/map.ts'
 import { encodeConfiguration } from '../../../../src/core/raft/codec.ts'
 import { Raft } from '../../../../src/core/raft/raft.ts'
 import type {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { realTimers } from '../../../../src/base/platform/system.ts'
-import type { Reply, Request } from '../../../../src/base/protocol/request.ts'
+import type { Reply, Request } from '../../../../src/base/protocol/links/request.ts'
 import type { Transport } from '../../../../src/base/transport/transport.ts'
 import type { LocalNode } from '../../../../src/client/routing/calls/types.ts'
 import { LocalTransport } from '../../../../src/core/runtime/local-client.ts'

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { FRAME } from '../../../../src/base/protocol/frame.ts'
+import { FRAME } from '../../../../src/base/protocol/links/frame.ts'
 import { Parts } from '../../../../src/core/runtime/part.ts'
 
 function startParts() {

@@ -1,11 +1,11 @@
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
+import type { LogChange } from '../../../../src/base/protocol/cluster/log-change.ts'
 import {
   type Command,
   encodeCommand,
   type Operation
-} from '../../../../src/base/protocol/command.ts'
+} from '../../../../src/base/protocol/commands/command.ts'
 import type { GroupId } from '../../../../src/base/protocol/ids.ts'
-import type { LogChange } from '../../../../src/base/protocol/log-change.ts'
 import { beginStates } from '../../../../src/core/replication/stored-states.ts'
 import { type EntryHead, encodeSharedBody } from '../../../../src/core/state/log/log-entry.ts'
 import { type AppliedEntry, LogState } from '../../../../src/core/state/log-state.ts'

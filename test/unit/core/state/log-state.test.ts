@@ -4,7 +4,7 @@ import {
   decodeCommand,
   encodeCommand,
   type Operation
-} from '../../../../src/base/protocol/command.ts'
+} from '../../../../src/base/protocol/commands/command.ts'
 import {
   decodeManifest,
   encodeManifest

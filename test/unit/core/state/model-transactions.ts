@@ -1,9 +1,18 @@
-import type { Command, Operation } from '../../../../src/base/protocol/command.ts'
+import type { Command, Operation } from '../../../../src/base/protocol/commands/command.ts'
+import type {
+  AbortReason,
+  KeyResult,
+  Result,
+  Vote
+} from '../../../../src/base/protocol/commands/result.ts'
+import type {
+  Check,
+  TransactionId,
+  Work
+} from '../../../../src/base/protocol/commit/transaction.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
-import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import type { KeyRecord } from '../../../../src/base/protocol/key-record.ts'
-import type { AbortReason, KeyResult, Result, Vote } from '../../../../src/base/protocol/result.ts'
-import type { Check, TransactionId, Work } from '../../../../src/base/protocol/transaction.ts'
+import type { DataOperation } from '../../../../src/base/protocol/keys/operation.ts'
+import type { KeyRecord } from '../../../../src/base/protocol/keys/record.ts'
 import type { ApplyResult } from '../../../../src/core/state/state-machine.ts'
 
 /** Omits the identity of the blocker, which is not part of the state. */

@@ -1,10 +1,13 @@
-import type { Command } from '../../../../src/base/protocol/command.ts'
-import type { IdempotentRequest } from '../../../../src/base/protocol/idempotency.ts'
+import type { Command } from '../../../../src/base/protocol/commands/command.ts'
+import type { IdempotentRequest } from '../../../../src/base/protocol/commands/idempotency.ts'
+import type { KeyResult, Result } from '../../../../src/base/protocol/commands/result.ts'
+import type { TransactionId } from '../../../../src/base/protocol/commit/transaction.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
-import { type DataOperation, isDataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import type { KeyRecord } from '../../../../src/base/protocol/key-record.ts'
-import type { KeyResult, Result } from '../../../../src/base/protocol/result.ts'
-import type { TransactionId } from '../../../../src/base/protocol/transaction.ts'
+import {
+  type DataOperation,
+  isDataOperation
+} from '../../../../src/base/protocol/keys/operation.ts'
+import type { KeyRecord } from '../../../../src/base/protocol/keys/record.ts'
 import type { IdempotencyLimits } from '../../../../src/core/state/sessions/idempotency-keys.ts'
 import type { SessionLimits } from '../../../../src/core/state/sessions/sessions.ts'
 import { type ModelAnswer, ModelTransactions } from './model-transactions.ts'

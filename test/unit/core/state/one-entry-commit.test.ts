@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import type { Operation } from '../../../../src/base/protocol/command.ts'
-import type { Work } from '../../../../src/base/protocol/transaction.ts'
+import type { Operation } from '../../../../src/base/protocol/commands/command.ts'
+import type { Work } from '../../../../src/base/protocol/commit/transaction.ts'
 import {
   aborted,
   add,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
-import { encodeCommand, type Operation } from '../../../../src/base/protocol/command.ts'
+import { encodeCommand, type Operation } from '../../../../src/base/protocol/commands/command.ts'
 import { encodeBody } from '../../../../src/core/state/log/log-entry.ts'
 import { IntegrityCheck } from '../../../../src/core/state/saved-state/integrity-check.ts'
 import { StateMachine } from '../../../../src/core/state/state-machine.ts'

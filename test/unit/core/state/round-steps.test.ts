@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
-import { DIGEST_BYTES } from '../../../../src/base/protocol/idempotency.ts'
-import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import type { DecidedMember } from '../../../../src/base/protocol/round-steps.ts'
+import { DIGEST_BYTES } from '../../../../src/base/protocol/commands/idempotency.ts'
+import type { DecidedMember } from '../../../../src/base/protocol/commit/round-steps.ts'
+import type { DataOperation } from '../../../../src/base/protocol/keys/operation.ts'
 import { userKeyOf } from '../../../../src/core/state/rows/row-keys.ts'
 import {
   ABORT,

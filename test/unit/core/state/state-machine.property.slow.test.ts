@@ -5,9 +5,9 @@ import {
   type Command,
   encodeCommand,
   type Operation
-} from '../../../../src/base/protocol/command.ts'
-import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import type { Check, Work } from '../../../../src/base/protocol/transaction.ts'
+} from '../../../../src/base/protocol/commands/command.ts'
+import type { Check, Work } from '../../../../src/base/protocol/commit/transaction.ts'
+import type { DataOperation } from '../../../../src/base/protocol/keys/operation.ts'
 import { encodeBody } from '../../../../src/core/state/log/log-entry.ts'
 import { IntegrityCheck } from '../../../../src/core/state/saved-state/integrity-check.ts'
 import { loadSavedState, NO_ROWS } from '../../../../src/core/state/saved-state/meta.ts'

@@ -3,16 +3,16 @@ import {
   type Command,
   encodeCommand,
   type Operation
-} from '../../../../src/base/protocol/command.ts'
-import { PROTOCOL_VERSION } from '../../../../src/base/protocol/handshake.ts'
-import { DIGEST_BYTES } from '../../../../src/base/protocol/idempotency.ts'
-import type { GroupId } from '../../../../src/base/protocol/ids.ts'
+} from '../../../../src/base/protocol/commands/command.ts'
+import { DIGEST_BYTES } from '../../../../src/base/protocol/commands/idempotency.ts'
 import type {
   Check,
   Part,
   TransactionId,
   TransactionRef
-} from '../../../../src/base/protocol/transaction.ts'
+} from '../../../../src/base/protocol/commit/transaction.ts'
+import type { GroupId } from '../../../../src/base/protocol/ids.ts'
+import { PROTOCOL_VERSION } from '../../../../src/base/protocol/links/handshake.ts'
 import { lookupResult, type Transact } from '../../../../src/core/replication/replies.ts'
 import { encodeBody } from '../../../../src/core/state/log/log-entry.ts'
 import { LogState } from '../../../../src/core/state/log-state.ts'

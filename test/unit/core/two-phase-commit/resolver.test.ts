@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { AnchoredTransaction } from '../../../../src/base/protocol/transaction.ts'
+import type { AnchoredTransaction } from '../../../../src/base/protocol/commit/transaction.ts'
 import type { CommandOutcome } from '../../../../src/core/two-phase-commit/steps.ts'
 import { Harness, SESSION, transfer } from './harness.ts'
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { Vote } from '../../../../src/base/protocol/result.ts'
+import type { Vote } from '../../../../src/base/protocol/commands/result.ts'
 import { Decisions, resolveAll } from '../../../../src/core/two-phase-commit/recovery.ts'
 import { add, exists } from '../../../support/state/partition-fixture.ts'
 import { chainId, member, part, RoundFixture } from '../state/round-fixture.ts'

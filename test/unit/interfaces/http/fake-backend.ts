@@ -2,23 +2,31 @@ import { Buffer } from 'node:buffer'
 import { assert } from '../../../../src/base/platform/assert.ts'
 import { silentLogger } from '../../../../src/base/platform/logger.ts'
 import { compareBytes } from '../../../../src/base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
-import type { ClusterChange } from '../../../../src/base/protocol/cluster-operation.ts'
-import type { ClusterView } from '../../../../src/base/protocol/cluster-view.ts'
-import type { Operation } from '../../../../src/base/protocol/command.ts'
-import { type Failure, failure } from '../../../../src/base/protocol/errors.ts'
-import { groupOfPartition } from '../../../../src/base/protocol/ids.ts'
-import { isDataOperation } from '../../../../src/base/protocol/key-operation.ts'
-import { partitionOf } from '../../../../src/base/protocol/partitioning.ts'
-import type { ReadRecord } from '../../../../src/base/protocol/read.ts'
+import type { ClusterMap } from '../../../../src/base/protocol/cluster/map.ts'
+import type { ClusterChange } from '../../../../src/base/protocol/cluster/operation.ts'
+import type { ClusterView } from '../../../../src/base/protocol/cluster/view.ts'
+import type { Operation } from '../../../../src/base/protocol/commands/command.ts'
 import type {
   KeyResult,
   NotRunResult,
   Result,
   StoredTransactionResult
-} from '../../../../src/base/protocol/result.ts'
-import { keyAfter, type ScanEntry, type ScanPage } from '../../../../src/base/protocol/scan.ts'
-import type { Check, LockCheck, TransactionRef } from '../../../../src/base/protocol/transaction.ts'
+} from '../../../../src/base/protocol/commands/result.ts'
+import type {
+  Check,
+  LockCheck,
+  TransactionRef
+} from '../../../../src/base/protocol/commit/transaction.ts'
+import { type Failure, failure } from '../../../../src/base/protocol/errors.ts'
+import { groupOfPartition } from '../../../../src/base/protocol/ids.ts'
+import { isDataOperation } from '../../../../src/base/protocol/keys/operation.ts'
+import { partitionOf } from '../../../../src/base/protocol/keys/partitioning.ts'
+import type { ReadRecord } from '../../../../src/base/protocol/reads/read.ts'
+import {
+  keyAfter,
+  type ScanEntry,
+  type ScanPage
+} from '../../../../src/base/protocol/reads/scan.ts'
 import type { LockOutcome, LockSpec } from '../../../../src/client/operations/locks/lock-renewal.ts'
 import type {
   FencedChange,

@@ -2,11 +2,11 @@ import { once } from 'node:events'
 import { request as httpRequest, type IncomingMessage } from 'node:http'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
+import type { KeyResult } from '../../../../src/base/protocol/commands/result.ts'
 import { CODES, failure } from '../../../../src/base/protocol/errors.ts'
 import { hex } from '../../../../src/base/protocol/ids.ts'
-import type { DataOperation } from '../../../../src/base/protocol/key-operation.ts'
+import type { DataOperation } from '../../../../src/base/protocol/keys/operation.ts'
 import { IDEMPOTENT_REQUEST_TTL_MS } from '../../../../src/base/protocol/limits.ts'
-import type { KeyResult } from '../../../../src/base/protocol/result.ts'
 import type {
   CallOperation,
   CallOutcome,

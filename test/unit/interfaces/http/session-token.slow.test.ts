@@ -2,7 +2,7 @@ import * as fc from 'fast-check'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
 import { failure } from '../../../../src/base/protocol/errors.ts'
 import { VALUE_BYTES_MAX } from '../../../../src/base/protocol/limits.ts'
-import type { ObservedExpiry } from '../../../../src/base/protocol/read.ts'
+import type { ObservedExpiry } from '../../../../src/base/protocol/reads/read.ts'
 import type { MinApplied } from '../../../../src/client/routing/calls/types.ts'
 import type { HttpServer } from '../../../../src/interfaces/http/server.ts'
 import {

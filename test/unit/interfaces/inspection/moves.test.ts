@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../../src/base/protocol/cluster/map.ts'
 import { estimateMs, withProgress } from '../../../../src/interfaces/inspection/cluster/moves.ts'
 
 const PARTITIONS = 8

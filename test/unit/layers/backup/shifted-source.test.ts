@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import type { BackupRecord } from '../../../../src/base/protocol/backup/records.ts'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../../src/base/protocol/cluster-map.ts'
-import { spanOfPrefix } from '../../../../src/base/protocol/scan.ts'
+import type { ClusterMap } from '../../../../src/base/protocol/cluster/map.ts'
+import { spanOfPrefix } from '../../../../src/base/protocol/reads/scan.ts'
 import { inClusterTimeOf } from '../../../../src/layers/backup/shifted-source.ts'
 import {
   type BackupHeader,

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { concatBytes } from '../../../../src/base/protocol/bytes.ts'
-import { encodeFrame, FRAME } from '../../../../src/base/protocol/frame.ts'
-import { encodeRequest } from '../../../../src/base/protocol/request.ts'
+import { encodeFrame, FRAME } from '../../../../src/base/protocol/links/frame.ts'
+import { encodeRequest } from '../../../../src/base/protocol/links/request.ts'
 import { NetworkFixture, numbers, send } from './network-fixture.ts'
 
 test('a reset midway delivers a prefix of the frames in flight', () => {

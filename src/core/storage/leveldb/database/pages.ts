@@ -2,7 +2,7 @@ import type { ClassicLevel, Iterator, IteratorOptions } from 'classic-level'
 import { errorCode } from '../../../../base/platform/errors.ts'
 import { isLastPage, type KeyRange, PAGE_BYTES } from '../../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../../base/protocol/bytes.ts'
-import { transientSlab } from '../../../../base/protocol/slab.ts'
+import { transientSlab } from '../../../../base/protocol/encoding/slab.ts'
 import { keyText } from '../../structures/key-text.ts'
 import { withoutMarker } from './empty-values.ts'
 

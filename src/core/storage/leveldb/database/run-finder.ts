@@ -1,6 +1,6 @@
 import { isLastPage, type KeyRange } from '../../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../../base/protocol/bytes.ts'
-import { keyAfter } from '../../../../base/protocol/scan.ts'
+import { keyAfter } from '../../../../base/protocol/reads/scan.ts'
 import { rangeAfter } from '../../layout/store-keys.ts'
 import type { Entry } from './pages.ts'
 import type { RecentDeletes } from './recent-deletes.ts'

@@ -6,7 +6,7 @@ import {
   type StateWrite
 } from '../../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../../base/protocol/bytes.ts'
-import { keyAfter } from '../../../../base/protocol/scan.ts'
+import { keyAfter } from '../../../../base/protocol/reads/scan.ts'
 import { keyText } from '../../structures/key-text.ts'
 import type { Entry } from './pages.ts'
 import { RecentDeletes } from './recent-deletes.ts'

@@ -2,7 +2,7 @@ import crc32c from 'crc-32/crc32c.js'
 import snappy from 'snappyjs'
 import { errorMessage } from '../../../../base/platform/errors.ts'
 import { ByteReader, concatBytes, equalBytes, Malformed } from '../../../../base/protocol/bytes.ts'
-import { type KeySpan, keyAfter } from '../../../../base/protocol/scan.ts'
+import { type KeySpan, keyAfter } from '../../../../base/protocol/reads/scan.ts'
 import { fixed32At } from './little-endian.ts'
 import { hasDeclaredLength } from './snappy-length.ts'
 

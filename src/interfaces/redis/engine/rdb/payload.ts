@@ -1,5 +1,5 @@
 import { unreachable } from '../../../../base/platform/assert.ts'
-import { shiftedExpiry } from '../../../../base/protocol/dates.ts'
+import { shiftedExpiry } from '../../../../base/protocol/history/dates.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
 import { parseDouble } from '../numbers.ts'
 import { readRange } from '../string-access.ts'

@@ -1,5 +1,5 @@
 import { ByteReader, ByteWriter } from '../../../../base/protocol/bytes.ts'
-import { shiftedExpiry } from '../../../../base/protocol/dates.ts'
+import { shiftedExpiry } from '../../../../base/protocol/history/dates.ts'
 import { EXPIRY_HEADER_MARKER, hasExpiryHeader } from '../../../../base/protocol/redis/databases.ts'
 
 /**

@@ -1,4 +1,4 @@
-import { shiftedExpiry } from '../../../../base/protocol/dates.ts'
+import { shiftedExpiry } from '../../../../base/protocol/history/dates.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
 import { Dictionary, type DictionaryEntry, hashOf, type ScanPage } from './dictionary.ts'
 import type { ExpiryHeader } from './expiry-header.ts'

@@ -1,5 +1,5 @@
 import { Malformed } from '../../../../base/protocol/bytes.ts'
-import { transientSlab } from '../../../../base/protocol/slab.ts'
+import { transientSlab } from '../../../../base/protocol/encoding/slab.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
 
 // The encoding of the B-tree pages that store Redis values. docs/contributing/storage-format.md

@@ -1,5 +1,5 @@
+import type { Check } from '../../../../base/protocol/commit/transaction.ts'
 import type { Failure } from '../../../../base/protocol/errors.ts'
-import type { Check } from '../../../../base/protocol/transaction.ts'
 import type { KeyModes } from '../../../../client/operations/transactions/key-queues.ts'
 import {
   type OnReady,

@@ -1,4 +1,4 @@
-import { spanOfPrefix } from '../../../../base/protocol/scan.ts'
+import { spanOfPrefix } from '../../../../base/protocol/reads/scan.ts'
 import { toBytes } from '../../../../client/redis/byte-string.ts'
 import { channelName } from '../../../../client/redis/key-layout.ts'
 import type { Argv, ByteString, Reply } from '../../../../client/redis/reply.ts'

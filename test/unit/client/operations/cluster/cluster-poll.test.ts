@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { ClusterMap } from '../../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../../../src/base/protocol/cluster/map.ts'
 import { combineViews } from '../../../../../src/client/operations/cluster/cluster-poll.ts'
 import { clusterMap, nodeRecord } from '../../../../support/state/cluster-maps.ts'
 

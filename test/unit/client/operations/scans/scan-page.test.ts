@@ -1,7 +1,7 @@
 import { assert, expect, test } from 'vitest'
 import type { Cancel } from '../../../../../src/base/platform/clock.ts'
 import { compareBytes, utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import { keyAfter, type ScanEntry } from '../../../../../src/base/protocol/scan.ts'
+import { keyAfter, type ScanEntry } from '../../../../../src/base/protocol/reads/scan.ts'
 import type { ScanContext } from '../../../../../src/client/operations/scans/scan.ts'
 import { type MergedPage, scanPage } from '../../../../../src/client/operations/scans/scan-page.ts'
 import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/calls/types.ts'

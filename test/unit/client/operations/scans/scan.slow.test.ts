@@ -1,7 +1,11 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
-import type { ScanEntry, ScanPage, ScanRequest } from '../../../../../src/base/protocol/scan.ts'
+import type {
+  ScanEntry,
+  ScanPage,
+  ScanRequest
+} from '../../../../../src/base/protocol/reads/scan.ts'
 import {
   entriesFor,
   pageBytesOf,

@@ -1,7 +1,10 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { type RangeCheck, rangeDigest } from '../../../../../src/base/protocol/range-check.ts'
-import type { ScanEntry } from '../../../../../src/base/protocol/scan.ts'
+import {
+  type RangeCheck,
+  rangeDigest
+} from '../../../../../src/base/protocol/commit/range-check.ts'
+import type { ScanEntry } from '../../../../../src/base/protocol/reads/scan.ts'
 import { verifyRanges } from '../../../../../src/client/operations/transactions/range-verification.ts'
 import { groupOf } from '../../../../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/calls/types.ts'

@@ -1,7 +1,7 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
+import type { DataOperation } from '../../../../../src/base/protocol/keys/operation.ts'
 import { runTransaction } from '../../../../../src/client/operations/transactions/transaction.ts'
 import {
   holds,

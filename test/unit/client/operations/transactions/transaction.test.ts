@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { COUNTER } from '../../../../../src/base/protocol/attributes.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { COUNTER } from '../../../../../src/base/protocol/keys/attributes.ts'
 import { runTransaction } from '../../../../../src/client/operations/transactions/transaction.ts'
 import type {
   TransactionOutcome,

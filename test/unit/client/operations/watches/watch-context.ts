@@ -1,12 +1,12 @@
 import { realClock, realTimers, systemRandom } from '../../../../../src/base/platform/system.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import type { ClusterView } from '../../../../../src/base/protocol/cluster-view.ts'
+import type { ClusterView } from '../../../../../src/base/protocol/cluster/view.ts'
 import {
   decodeWatchQuery,
   type WatchedChange,
   type WatchPage,
   type WatchQuery
-} from '../../../../../src/base/protocol/watch.ts'
+} from '../../../../../src/base/protocol/reads/watch.ts'
 import type { WatchContext } from '../../../../../src/client/operations/watches/watch-context.ts'
 import type { WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
 import type { CallOperation, OnOutcome } from '../../../../../src/client/routing/calls/types.ts'

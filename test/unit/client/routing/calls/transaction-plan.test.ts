@@ -2,7 +2,7 @@ import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../../../src/base/protocol/ids.ts'
-import { partitionOf } from '../../../../../src/base/protocol/partitioning.ts'
+import { partitionOf } from '../../../../../src/base/protocol/keys/partitioning.ts'
 import { planOf, resultsOf } from '../../../../../src/client/routing/calls/transaction-plan.ts'
 
 const PARTITIONS = 8

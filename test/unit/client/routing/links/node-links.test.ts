@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { concatBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { encodeFrame } from '../../../../../src/base/protocol/frame.ts'
+import { encodeFrame } from '../../../../../src/base/protocol/links/frame.ts'
 import type { CallOutcome } from '../../../../../src/client/routing/calls/types.ts'
 import { OneNode } from '../../one-node.ts'
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import type { ClusterMap } from '../../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../../../src/base/protocol/cluster/map.ts'
 import {
   openIdentity,
   readBootstrapMap,

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { DiskFault } from '../../../../../src/base/platform/disk.ts'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
-import { BOOTS_MAX } from '../../../../../src/base/protocol/handshake.ts'
+import { BOOTS_MAX } from '../../../../../src/base/protocol/links/handshake.ts'
 import { RollbackDetector } from '../../../../../src/core/mesh/identity/rollback-detection.ts'
 import { SimulatedDisk } from '../../../../../src/testing/simulation/disk.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'

@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
 import { concatBytes } from '../../../../../src/base/protocol/bytes.ts'
-import { decodeFrame } from '../../../../../src/base/protocol/frame.ts'
 import { COMMAND_BYTES_MAX } from '../../../../../src/base/protocol/limits.ts'
+import { decodeFrame } from '../../../../../src/base/protocol/links/frame.ts'
 import {
   INDEX_QUERIES,
   INDEX_QUERIES_MAX,
   INDEX_REPLIES
-} from '../../../../../src/base/protocol/node-messages.ts'
+} from '../../../../../src/base/protocol/links/node-messages.ts'
 import type { Transport } from '../../../../../src/base/transport/transport.ts'
 import { MessageBatcher } from '../../../../../src/core/mesh/links/message-batching.ts'
 import { decodeGroupMessages, type GroupMessage } from '../../../../../src/core/raft/codec.ts'

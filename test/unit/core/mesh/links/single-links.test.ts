@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import type { ClusterMap } from '../../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../../../src/base/protocol/cluster/map.ts'
 import { nodesWithSingleLink } from '../../../../../src/core/mesh/links/single-links.ts'
 import { SETTINGS } from '../../../../support/state/cluster-maps.ts'
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import type { ClusterMap, Member } from '../../../../../src/base/protocol/cluster-map.ts'
-import { groupsByLog } from '../../../../../src/base/protocol/log-placement.ts'
+import { groupsByLog } from '../../../../../src/base/protocol/cluster/log-placement.ts'
+import type { ClusterMap, Member } from '../../../../../src/base/protocol/cluster/map.ts'
 import { SPLIT_SIZE_DEFAULT } from '../../../../../src/base/protocol/settings/values.ts'
 import {
   planLogs,

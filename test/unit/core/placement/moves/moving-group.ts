@@ -1,6 +1,6 @@
 import { assert } from '../../../../../src/base/platform/assert.ts'
-import type { ClusterMap, Member } from '../../../../../src/base/protocol/cluster-map.ts'
-import type { ClusterChange } from '../../../../../src/base/protocol/cluster-operation.ts'
+import type { ClusterMap, Member } from '../../../../../src/base/protocol/cluster/map.ts'
+import type { ClusterChange } from '../../../../../src/base/protocol/cluster/operation.ts'
 import type { NodeId, ReplicaId } from '../../../../../src/base/protocol/ids.ts'
 import type {
   GroupStatus,

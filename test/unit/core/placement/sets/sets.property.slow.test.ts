@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { type Random, seededRandom } from '../../../../../src/base/platform/random.ts'
-import type { NodeRecord } from '../../../../../src/base/protocol/cluster-map.ts'
+import type { NodeRecord } from '../../../../../src/base/protocol/cluster/map.ts'
 import { countCopies } from '../../../../../src/core/placement/consistent-hashing/layout.ts'
 import {
   machineOf,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import type { NodeRecord } from '../../../../../src/base/protocol/cluster-map.ts'
-import type { ClusterView } from '../../../../../src/base/protocol/cluster-view.ts'
+import type { NodeRecord } from '../../../../../src/base/protocol/cluster/map.ts'
+import type { ClusterView } from '../../../../../src/base/protocol/cluster/view.ts'
 import type { AccessReport } from '../../../../../src/base/protocol/health/access.ts'
 import {
   decodeHealthReport,

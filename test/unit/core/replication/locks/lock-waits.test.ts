@@ -1,8 +1,12 @@
 import { expect, test } from 'vitest'
 import { ByteReader, ByteWriter, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { decodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
-import { LOCK_ENTRY_ID, LOCK_NAME, LOCK_VIEW } from '../../../../../src/base/protocol/lock.ts'
-import { RESULT } from '../../../../../src/base/protocol/result.ts'
+import { decodeCommand, type Operation } from '../../../../../src/base/protocol/commands/command.ts'
+import {
+  LOCK_ENTRY_ID,
+  LOCK_NAME,
+  LOCK_VIEW
+} from '../../../../../src/base/protocol/commands/lock.ts'
+import { RESULT } from '../../../../../src/base/protocol/commands/result.ts'
 import { LockWaits } from '../../../../../src/core/replication/locks/lock-waits.ts'
 import {
   ok,

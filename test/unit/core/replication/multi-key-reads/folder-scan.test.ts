@@ -5,8 +5,8 @@ import {
   decodeMergedScan,
   encodeMergedScan,
   type MergedPage
-} from '../../../../../src/base/protocol/merged-scan.ts'
-import { keyAfter } from '../../../../../src/base/protocol/scan.ts'
+} from '../../../../../src/base/protocol/reads/merged-scan.ts'
+import { keyAfter } from '../../../../../src/base/protocol/reads/scan.ts'
 import { FolderScan } from '../../../../../src/core/replication/multi-key-reads/folder-scan.ts'
 
 const limits = { entriesMax: 10, bytesMax: 1_000 }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import type { MergedPage } from '../../../../../src/base/protocol/merged-scan.ts'
+import type { MergedPage } from '../../../../../src/base/protocol/reads/merged-scan.ts'
 import {
   MergedScan,
   type Scan

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
+import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/links/handshake.ts'
 import { Proposal, type Proposer } from '../../../../../src/core/replication/partition/proposals.ts'
 import type { Write } from '../../../../../src/core/replication/partition/write.ts'
 import type { Responder } from '../../../../../src/core/replication/replies.ts'

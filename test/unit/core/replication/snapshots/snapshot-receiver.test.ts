@@ -1,6 +1,9 @@
 import { expect, test } from 'vitest'
 import { compareBytes } from '../../../../../src/base/protocol/bytes.ts'
-import { encodeStatePage, type StateEntry } from '../../../../../src/base/protocol/node-messages.ts'
+import {
+  encodeStatePage,
+  type StateEntry
+} from '../../../../../src/base/protocol/links/node-messages.ts'
 import { encodeConfiguration, encodeSnapshotMetadata } from '../../../../../src/core/raft/codec.ts'
 import type { SnapshotMetadata } from '../../../../../src/core/raft/types.ts'
 import { decodeManifest } from '../../../../../src/core/replication/snapshots/manifest.ts'

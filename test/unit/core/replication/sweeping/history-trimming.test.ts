@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { silentLogger } from '../../../../../src/base/platform/logger.ts'
-import type { ClusterMap } from '../../../../../src/base/protocol/cluster-map.ts'
+import type { ClusterMap } from '../../../../../src/base/protocol/cluster/map.ts'
 import type { ReplicaPort } from '../../../../../src/core/replication/partition/replica-port.ts'
 import { HistoryDrops } from '../../../../../src/core/replication/space/history-drops.ts'
 import { firstBySize } from '../../../../../src/core/replication/sweeping/history-limits.ts'

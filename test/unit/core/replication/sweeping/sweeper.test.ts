@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { compareBytes, utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import { decodeCommand } from '../../../../../src/base/protocol/command.ts'
+import { decodeCommand } from '../../../../../src/base/protocol/commands/command.ts'
 import type { NodeReplicas } from '../../../../../src/core/replication/node-replicas.ts'
 import type { ReadView } from '../../../../../src/core/replication/partition/read-view.ts'
 import type { Replica } from '../../../../../src/core/replication/replica.ts'

@@ -1,7 +1,7 @@
 import { crc32 } from 'node:zlib'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import type { KeyChange } from '../../../../../src/base/protocol/key-record.ts'
+import type { KeyChange } from '../../../../../src/base/protocol/keys/record.ts'
 import { RecentChanges } from '../../../../../src/core/replication/watches/recent-changes.ts'
 
 const change = (position: number, key = 'ka') => {

@@ -1,6 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { encodeWatchResponse, type WatchPage } from '../../../../../src/base/protocol/watch.ts'
+import {
+  encodeWatchResponse,
+  type WatchPage
+} from '../../../../../src/base/protocol/reads/watch.ts'
 import { WatchEncoder } from '../../../../../src/core/replication/watches/watch-encoder.ts'
 
 const BYTES = 20_000

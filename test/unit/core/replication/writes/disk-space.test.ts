@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
+import { encodeCommand, type Operation } from '../../../../../src/base/protocol/commands/command.ts'
 import type { Entry } from '../../../../../src/core/raft/types.ts'
 import { mustDropAppend } from '../../../../../src/core/replication/writes/disk-space.ts'
 import { storedByEntry } from '../../../../../src/core/replication/writes/write-cost.ts'

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../../../src/base/protocol/ids.ts'
-import { partitionOf } from '../../../../../src/base/protocol/partitioning.ts'
+import { partitionOf } from '../../../../../src/base/protocol/keys/partitioning.ts'
 import { LeaderTable } from '../../../../../src/core/server/balancing/leader-table.ts'
 import type { SimulatedNode } from '../../../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'

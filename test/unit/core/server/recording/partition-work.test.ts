@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
+import { chooseTags } from '../../../../../src/base/protocol/access/table-shards.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { causeOfKey, mainCauseOf } from '../../../../../src/base/protocol/inspection/causes.ts'
-import { chooseTags } from '../../../../../src/base/protocol/tables/shards.ts'
 import { homePrefix, spreadPrefix } from '../../../../../src/client/redis/key-layout.ts'
 import { RequestRecords } from '../../../../../src/core/server/recording/requests.ts'
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { groupOfPartition } from '../../../../../src/base/protocol/ids.ts'
-import { hash64, partitionOf } from '../../../../../src/base/protocol/partitioning.ts'
+import { hash64, partitionOf } from '../../../../../src/base/protocol/keys/partitioning.ts'
 import { LoggedCluster } from '../logged-cluster.ts'
 
 // Goal: a slow request is logged with a timing breakdown and without user data.

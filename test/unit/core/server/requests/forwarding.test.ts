@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
 import { LARGE_WRITE_BYTES } from '../../../../../src/base/protocol/limits.ts'
-import type { Request } from '../../../../../src/base/protocol/request.ts'
+import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/links/handshake.ts'
+import type { Request } from '../../../../../src/base/protocol/links/request.ts'
 import { Forwarder } from '../../../../../src/core/server/requests/forwarding.ts'
 
 const WRITE: Omit<Request, 'id' | 'body'> = {

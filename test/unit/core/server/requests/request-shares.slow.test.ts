@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import { PESSIMISTIC_LOCK_REQUEST } from '../../../../../src/base/protocol/pessimistic-lock.ts'
-import { JOB_REQUEST } from '../../../../../src/base/protocol/queue.ts'
-import { spanOfPrefix } from '../../../../../src/base/protocol/scan.ts'
-import { encodeWatchQuery } from '../../../../../src/base/protocol/watch.ts'
+import type { Operation } from '../../../../../src/base/protocol/commands/command.ts'
+import { PESSIMISTIC_LOCK_REQUEST } from '../../../../../src/base/protocol/commit/pessimistic-lock.ts'
+import { JOB_REQUEST } from '../../../../../src/base/protocol/queue/jobs.ts'
+import { spanOfPrefix } from '../../../../../src/base/protocol/reads/scan.ts'
+import { encodeWatchQuery } from '../../../../../src/base/protocol/reads/watch.ts'
 import {
   type Content,
   GROUP,

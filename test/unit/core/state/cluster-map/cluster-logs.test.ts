@@ -1,11 +1,14 @@
 import { expect, test } from 'vitest'
 import {
+  changingLogs,
+  groupsByLog
+} from '../../../../../src/base/protocol/cluster/log-placement.ts'
+import {
   type ClusterMap,
   decodeClusterMap,
   encodeClusterMap
-} from '../../../../../src/base/protocol/cluster-map.ts'
-import type { Merge, Split } from '../../../../../src/base/protocol/cluster-operation.ts'
-import { changingLogs, groupsByLog } from '../../../../../src/base/protocol/log-placement.ts'
+} from '../../../../../src/base/protocol/cluster/map.ts'
+import type { Merge, Split } from '../../../../../src/base/protocol/cluster/operation.ts'
 import { mayConfirmRemoval } from '../../../../../src/core/placement/moves/membership-change.ts'
 import {
   beginLogChanges,

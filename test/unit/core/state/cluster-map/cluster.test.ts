@@ -3,7 +3,7 @@ import {
   type ClusterMap,
   encodeNodeRecord,
   type NodeRecord
-} from '../../../../../src/base/protocol/cluster-map.ts'
+} from '../../../../../src/base/protocol/cluster/map.ts'
 import { parseRejection } from '../../../../../src/client/operations/cluster/cluster-admin.ts'
 import { StateMachine } from '../../../../../src/core/state/state-machine.ts'
 import { SETTINGS } from '../../../../support/state/cluster-maps.ts'

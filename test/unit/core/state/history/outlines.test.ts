@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { type Change, startOfBlock } from '../../../../../src/base/protocol/history-block.ts'
-import { headerLength } from '../../../../../src/base/protocol/key-record.ts'
-import { decodeWatchQuery, encodeWatchQuery } from '../../../../../src/base/protocol/watch.ts'
+import { type Change, startOfBlock } from '../../../../../src/base/protocol/history/block.ts'
+import { headerLength } from '../../../../../src/base/protocol/keys/record.ts'
+import { decodeWatchQuery, encodeWatchQuery } from '../../../../../src/base/protocol/reads/watch.ts'
 import { put } from '../../../../support/state/partition-fixture.ts'
 import { HistoryFixture } from './fixture.ts'
 

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import { isWithin } from '../../../../../src/base/protocol/watch.ts'
+import { isWithin } from '../../../../../src/base/protocol/reads/watch.ts'
 import { ExpiredRuns } from '../../../../../src/core/state/keys/expired-runs.ts'
 
 const key = (...bytes: number[]): Uint8Array => Uint8Array.from(bytes)

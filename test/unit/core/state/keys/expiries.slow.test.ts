@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import { decodeRecord } from '../../../../../src/base/protocol/key-record.ts'
+import { decodeRecord } from '../../../../../src/base/protocol/keys/record.ts'
 import {
   DATA_PREFIX,
   EXPIRY_PREFIX,

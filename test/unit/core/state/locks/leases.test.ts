@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
-import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
+import type { Operation } from '../../../../../src/base/protocol/commands/command.ts'
+import type { Work } from '../../../../../src/base/protocol/commit/transaction.ts'
+import type { DataOperation } from '../../../../../src/base/protocol/keys/operation.ts'
 import { LEASED_KEYS_MAX } from '../../../../../src/base/protocol/limits.ts'
-import type { Work } from '../../../../../src/base/protocol/transaction.ts'
 import { changedKey } from '../../../../../src/core/state/keys/keys.ts'
 import {
   aborted,

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
-import type { Check } from '../../../../../src/base/protocol/transaction.ts'
+import { encodeCommand, type Operation } from '../../../../../src/base/protocol/commands/command.ts'
+import type { Check } from '../../../../../src/base/protocol/commit/transaction.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import {
   A,

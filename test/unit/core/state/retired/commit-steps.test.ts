@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import type { Work } from '../../../../../src/base/protocol/transaction.ts'
+import type { Work } from '../../../../../src/base/protocol/commit/transaction.ts'
 import {
   A,
   ABORT,

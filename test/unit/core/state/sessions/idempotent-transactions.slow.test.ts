@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import type { Operation } from '../../../../../src/base/protocol/command.ts'
-import type { IdempotentTransaction } from '../../../../../src/base/protocol/idempotency.ts'
-import type { Work } from '../../../../../src/base/protocol/transaction.ts'
+import type { Operation } from '../../../../../src/base/protocol/commands/command.ts'
+import type { IdempotentTransaction } from '../../../../../src/base/protocol/commands/idempotency.ts'
+import type { Work } from '../../../../../src/base/protocol/commit/transaction.ts'
 import {
   A,
   ABORT,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { encodeCommand } from '../../../../../src/base/protocol/command.ts'
+import { encodeCommand } from '../../../../../src/base/protocol/commands/command.ts'
 import { leaderCommand } from '../../../../../src/core/replication/replies.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import { loadSavedState, NO_ROWS } from '../../../../../src/core/state/saved-state/meta.ts'

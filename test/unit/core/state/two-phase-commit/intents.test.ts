@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { Malformed } from '../../../../../src/base/protocol/bytes.ts'
-import type { Work } from '../../../../../src/base/protocol/transaction.ts'
+import type { Work } from '../../../../../src/base/protocol/commit/transaction.ts'
 import { TRANSACTION_PREFIX } from '../../../../../src/core/state/rows/row-keys.ts'
 import type { Row } from '../../../../../src/core/state/rows/rows.ts'
 import { loadParts } from '../../../../../src/core/state/two-phase-commit/intents.ts'

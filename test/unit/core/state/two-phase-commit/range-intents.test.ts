@@ -1,8 +1,8 @@
 import { Readable } from 'node:stream'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { rangeDigest } from '../../../../../src/base/protocol/range-check.ts'
-import type { Work } from '../../../../../src/base/protocol/transaction.ts'
+import { rangeDigest } from '../../../../../src/base/protocol/commit/range-check.ts'
+import type { Work } from '../../../../../src/base/protocol/commit/transaction.ts'
 import { PendingWrites } from '../../../../../src/client/transactions/pending-writes.ts'
 import { TransactionScan } from '../../../../../src/client/transactions/transaction-scan.ts'
 import {

@@ -1,6 +1,6 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
-import type { TransactionId } from '../../../../../src/base/protocol/transaction.ts'
+import type { TransactionId } from '../../../../../src/base/protocol/commit/transaction.ts'
 import { transactionName } from '../../../../../src/core/state/rows/row-keys.ts'
 import { TransactionMap } from '../../../../../src/core/state/two-phase-commit/transaction-map.ts'
 

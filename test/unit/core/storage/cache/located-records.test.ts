@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { concatBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { decodeRecord } from '../../../../../src/base/protocol/key-record.ts'
+import { decodeRecord } from '../../../../../src/base/protocol/keys/record.ts'
 import { encodeRecord } from '../../../../../src/core/state/keys/keys.ts'
 import { sealedRow } from '../../../../../src/core/state/rows/record-hash.ts'
 import { DATA_PREFIX } from '../../../../../src/core/state/rows/row-keys.ts'

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict'
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { stateSlab } from '../../../../../src/base/protocol/slab.ts'
+import { stateSlab } from '../../../../../src/base/protocol/encoding/slab.ts'
 import {
   RecordCache,
   RecordMap,

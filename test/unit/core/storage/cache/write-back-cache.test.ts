@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { StateWrite } from '../../../../../src/base/platform/state-store.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/handshake.ts'
+import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/links/handshake.ts'
 import { blockKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { GroupCache } from '../../../../../src/core/storage/cache/group-cache.ts'
 import type { GroupView, StateEntry } from '../../../../../src/core/storage/cache/group-view.ts'

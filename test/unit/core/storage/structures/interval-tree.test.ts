@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { type KeySpan, spanOfPrefix } from '../../../../../src/base/protocol/scan.ts'
+import { type KeySpan, spanOfPrefix } from '../../../../../src/base/protocol/reads/scan.ts'
 import { IntervalTree } from '../../../../../src/core/storage/structures/interval-tree.ts'
 
 test('finds the same items as a linear search while items come and go', () => {

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
-import { decodeRecord } from '../../../../../src/base/protocol/key-record.ts'
+import { decodeRecord } from '../../../../../src/base/protocol/keys/record.ts'
 import { encodeRecord } from '../../../../../src/core/state/keys/keys.ts'
 import { subKeyOf } from '../../../../../src/core/storage/layout/store-keys.ts'
 import { HeadCache } from '../../../../../src/core/storage/values/head-cache.ts'

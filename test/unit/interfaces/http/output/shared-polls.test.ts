@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { realTimers } from '../../../../../src/base/platform/system.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import type { WatchPage } from '../../../../../src/base/protocol/watch.ts'
+import type { WatchPage } from '../../../../../src/base/protocol/reads/watch.ts'
 import type { PollSender } from '../../../../../src/client/operations/watches/watch-polls.ts'
 import { pagesOf, SharedPolls } from '../../../../../src/interfaces/http/output/shared-polls.ts'
 

@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import type { ClusterView } from '../../../../../src/base/protocol/cluster-view.ts'
+import type { ClusterView } from '../../../../../src/base/protocol/cluster/view.ts'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
 import type { HttpServer } from '../../../../../src/interfaces/http/server.ts'
 import {

@@ -1,7 +1,7 @@
 import { Buffer } from 'node:buffer'
 import { afterAll, beforeAll, beforeEach, expect, test } from 'vitest'
+import type { IdempotentRequest } from '../../../../../src/base/protocol/commands/idempotency.ts'
 import { failure } from '../../../../../src/base/protocol/errors.ts'
-import type { IdempotentRequest } from '../../../../../src/base/protocol/idempotency.ts'
 import type { HttpServer } from '../../../../../src/interfaces/http/server.ts'
 import {
   codeOf,

@@ -1,9 +1,9 @@
 import { Buffer } from 'node:buffer'
 import { connect } from 'node:net'
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest'
+import type { Result } from '../../../../../src/base/protocol/commands/result.ts'
+import { formatTransactionId } from '../../../../../src/base/protocol/commit/transaction.ts'
 import { type Code, failure } from '../../../../../src/base/protocol/errors.ts'
-import type { Result } from '../../../../../src/base/protocol/result.ts'
-import { formatTransactionId } from '../../../../../src/base/protocol/transaction.ts'
 import { STARTING_BACKEND } from '../../../../../src/interfaces/backend/backend.ts'
 import type { HttpServer } from '../../../../../src/interfaces/http/server.ts'
 import {

@@ -1,9 +1,9 @@
 import { beforeEach, expect, test } from 'vitest'
+import { barrierOfSeal } from '../../../../../src/base/protocol/backup/seal.ts'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
-import type { DataOperation } from '../../../../../src/base/protocol/key-operation.ts'
-import type { Result } from '../../../../../src/base/protocol/result.ts'
-import { barrierOfSeal } from '../../../../../src/base/protocol/seal.ts'
+import { encodeCommand, type Operation } from '../../../../../src/base/protocol/commands/command.ts'
+import type { Result } from '../../../../../src/base/protocol/commands/result.ts'
+import type { DataOperation } from '../../../../../src/base/protocol/keys/operation.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import { ExactlyOnceInvariants } from '../../../../support/simulation/invariants/exactly-once.ts'
 

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { encodeCommand, type Operation } from '../../../../../src/base/protocol/command.ts'
+import { encodeCommand, type Operation } from '../../../../../src/base/protocol/commands/command.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
 import type { ApplyResult } from '../../../../../src/core/state/state-machine.ts'
 import { LockInvariants } from '../../../../support/simulation/invariants/locks.ts'

@@ -15,7 +15,7 @@ import {
   Malformed,
   utf8
 } from '../../../../../../src/base/protocol/bytes.ts'
-import { keyAfter } from '../../../../../../src/base/protocol/scan.ts'
+import { keyAfter } from '../../../../../../src/base/protocol/reads/scan.ts'
 import { OLD_STORES } from '../../../../../../src/core/migration/stores/old-stores.ts'
 import { keyText } from '../../../../../../src/core/state/rows/row-keys.ts'
 import {

@@ -1,0 +1,51 @@
+import { COPY_TARGETS_SINCE } from '../backup/copy-target.ts'
+import {
+  type Command,
+  decodeCommand,
+  type Operation,
+  operationTypeOf
+} from '../commands/command.ts'
+import { settingsSince } from '../settings/table.ts'
+import { PROTOCOL_VERSION } from './handshake.ts'
+import type { Request, RequestKind } from './request.ts'
+
+/*
+ * The cluster version that a format requires. A node of the previous release closes the link when
+ * it receives an unknown format, and then gets no more log entries. A new format is therefore used
+ * only after `keymesh cluster upgrade`. Only those that the previous release lacks are declared:
+ * a new kind in its table, and a new field as a condition in the function that reads the table.
+ * See docs/contributing/wire-format.md.
+ */
+
+const NEW_FRAMES: { readonly [kind: number]: number } = {}
+const NEW_OPERATIONS: { readonly [Type in Operation['type']]?: number } = {
+  'copy-target': COPY_TARGETS_SINCE
+}
+const NEW_REQUESTS: { readonly [Kind in RequestKind]?: number } = {}
+
+/** What every other format requires. */
+const ANY_VERSION = 1
+
+export const frameSince = (kind: number): number => NEW_FRAMES[kind] ?? ANY_VERSION
+
+export function commandSince({ operation }: Command): number {
+  if (operation.type === 'change-cluster' && operation.change.type === 'set')
+    return settingsSince(operation.change.settings)
+  return NEW_OPERATIONS[operation.type] ?? ANY_VERSION
+}
+
+/** Throws Malformed if the request's command cannot be decoded. */
+export function requestSince({ kind, body }: Pick<Request, 'kind' | 'body'>): number {
+  if (kind === 'mutate' && operationTypeOf(body) !== undefined)
+    return commandSince(decodeCommand(body))
+  return NEW_REQUESTS[kind] ?? ANY_VERSION
+}
+
+export function upgradeRequiredMessage(since: number, clusterVersion: number): string {
+  return (
+    `the request needs cluster version ${since}, but the cluster runs version ` +
+    `${clusterVersion}; update all nodes, then run "keymesh cluster upgrade"`
+  )
+}
+
+export const isOlderVersion = (clusterVersion: number): boolean => clusterVersion < PROTOCOL_VERSION
