@@ -21,7 +21,7 @@ export const TRANSLATIONS: Readonly<Record<string, string>> = {
   'src/interfaces/redis/lua/values.ts#asLuaError': 'unit/interfaces/redis/scripting/examples',
   // The formats of released nodes.
   'src/base/protocol/links/rejection-reason.ts#rejectionReasonOf':
-    'unit/base/protocol/rejection-reason',
+    'unit/base/protocol/links/rejection-reason',
   'src/client/operations/cluster/cluster-admin.ts#parseRejection':
     'unit/core/state/cluster-map/cluster',
   'src/core/auth/permissions.ts#needIn': 'unit/core/auth/permissions',
