@@ -12,6 +12,7 @@ import { Harness, idempotentTransfer, SESSION, type SentCommand, transfer } from
 
 const GROUPS: readonly GroupId[] = [1, 2, 3]
 const SEQ_MAX = 6
+const DELIVERIES_PER_SECOND = 100
 
 type Delivery = 'deliver' | 'lose' | 'loseReply' | 'refuse'
 type Action =
@@ -100,7 +101,8 @@ class Run {
   finish(): void {
     const { harness } = this
     for (let i = 0; i < 6; i++) {
-      harness.deliverAll()
+      // A chain that finds a key held is repeated at once, so time must pass for it to end.
+      for (let n = 0; n < DELIVERIES_PER_SECOND; n++) harness.sent.shift()?.deliver()
       harness.tick(1_000)
       harness.pushParts()
     }
