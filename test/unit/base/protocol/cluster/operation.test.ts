@@ -8,7 +8,7 @@ import { clusterMap, NOTHING_KNOWN, nodeRecord } from '../../../../support/state
 
 const map = clusterMap([nodeRecord('a'), nodeRecord('b')], [['a'], ['b']])
 const status = {
-  view: { map, leaders: ['a', ''], ...NOTHING_KNOWN, waiting: 2 },
+  view: { map, leaders: ['a', ''], ...NOTHING_KNOWN, waiting: 2, versions: new Map([['a', 8]]) },
   waiting: [
     { group: 0, nodes: ['b', 'a'] },
     { group: 1, nodes: ['a'] }

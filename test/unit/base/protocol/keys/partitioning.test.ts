@@ -13,7 +13,7 @@ import {
 // Clients of every version and language must agree with the documented test vectors.
 
 const page = readFileSync(
-  new URL('../../../../docs/contributing/wire-format.md', import.meta.url),
+  new URL('../../../../../docs/contributing/wire-format.md', import.meta.url),
   'utf8'
 )
 const vectors = [

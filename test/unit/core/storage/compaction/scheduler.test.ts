@@ -13,6 +13,7 @@ import {
   statePrefix,
   valueIndexKey
 } from '../../../../../src/core/storage/layout/store-keys.ts'
+import { VALUE_LIMITS } from '../../../../../src/core/storage/values/separated-store.ts'
 import { CacheHarness } from '../cache/cache-harness.ts'
 
 const MIB = 1024 * 1024
@@ -169,7 +170,9 @@ test('a low disk compacts everything once and then any stale data, and a full di
 })
 
 test('the cache reports the size of each stored row that a flush replaces', () => {
-  const harness = new CacheHarness('sizes')
+  // Only the rows in LevelDB are compacted, so no value goes to a file.
+  const valueLimits = { ...VALUE_LIMITS, largeValueBytes: MIB, mediumValueBytes: MIB }
+  const harness = new CacheHarness('sizes', { valueLimits })
   const replacedBytes = (change: () => void): number => {
     change()
     harness.flush()
