@@ -13,12 +13,16 @@ export interface JsonSchema {
   readonly additionalProperties?: unknown
   /** Not a keyword, but added by `markZodType`. `type: 'string'` alone may describe a Date. */
   readonly exactType?: string
+  /** Also from `markZodType`. `required` lists a preprocessed field, although it may be missing. */
+  readonly mayBeMissing?: true
 }
 
 /** What Zod passes to its option `override`. */
 interface ZodNode {
-  readonly zodSchema?: { readonly _zod?: { readonly def: { readonly type: string } } }
-  readonly jsonSchema: { exactType?: string }
+  readonly zodSchema?: {
+    readonly _zod?: { readonly def: { readonly type: string }; readonly optin?: string }
+  }
+  readonly jsonSchema: { exactType?: string; mayBeMissing?: true }
 }
 
 const ZOD_TYPES: readonly string[] = ['string', 'number', 'boolean', 'bigint', 'date']
@@ -26,6 +30,7 @@ const ZOD_TYPES: readonly string[] = ['string', 'number', 'boolean', 'bigint', '
 function markZodType({ zodSchema, jsonSchema }: ZodNode): void {
   const type = zodSchema?._zod?.def.type ?? ''
   if (ZOD_TYPES.includes(type)) jsonSchema.exactType = type === 'date' ? 'Date' : type
+  if (zodSchema?._zod?.optin === 'optional') jsonSchema.mayBeMissing = true
 }
 
 type Side = 'input' | 'output'
@@ -52,7 +57,8 @@ export function jsonSchemaOf(schema: Schema, side: Side): JsonSchema {
 export function defaultedColumnsOf(input: JsonSchema, output: JsonSchema): string[] {
   return Object.entries(output.properties ?? {}).flatMap(([name, field]) => {
     // JSON Schema cannot express every default.
-    const isAdded = output.required?.includes(name) && !input.required?.includes(name)
+    const isOptional = !input.required?.includes(name) || input.properties?.[name]?.mayBeMissing
+    const isAdded = isOptional && output.required?.includes(name)
     return (field.default === undefined ? isAdded : field.default !== null) ? name : []
   })
 }

@@ -17,6 +17,11 @@ const filled = before.extend({ plan: z.number().default(2) })
 const upgrade = (row: User): User => ({ ...row, plan: row.plan ?? 2 })
 const DEFINITIONS = {
   'a default': defineTable({ ...shape, schema: filled, indexes }),
+  preprocessing: defineTable({
+    ...shape,
+    schema: before.extend({ plan: z.preprocess((plan) => plan ?? 2, z.number()) }),
+    indexes
+  }),
   'an upgrade': defineTable({ ...shape, schema: after, indexes, upgrade })
 }
 
