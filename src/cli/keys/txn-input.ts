@@ -46,13 +46,16 @@ export function parseLines(text: string, isBase64url: boolean): TransactionReque
 class LineParser {
   readonly #location: string
   readonly #isBase64url: boolean
+  readonly #tokens: readonly string[]
+  /** The tokens without their quotes. */
   readonly #words: readonly string[]
   #next = 0
 
-  constructor(location: string, isBase64url: boolean, words: readonly string[]) {
+  constructor(location: string, isBase64url: boolean, tokens: readonly string[]) {
     this.#location = location
     this.#isBase64url = isBase64url
-    this.#words = words
+    this.#tokens = tokens
+    this.#words = tokens.map((token) => unquote(token, location))
   }
 
   /** Returns the first word, or undefined for an empty line. */
@@ -92,8 +95,11 @@ class LineParser {
         return { type: 'exists', key, exists: true }
       case 'absent':
         return { type: 'exists', key, exists: false }
-      case '=':
-        return { type: 'value', key, value: this.#value(), isSameValue: isSameWord }
+      case '=': {
+        const isQuoted = this.#tokens[this.#next]?.startsWith('"')
+        const isSameValue = isQuoted ? isSameQuotedWord : isSameJsonOrText
+        return { type: 'value', key, value: this.#value(), isSameValue }
+      }
       case 'lock':
         return { type: 'lock', key, isInternal: false, token: this.#token() }
       default:
@@ -195,8 +201,8 @@ class LineParser {
   }
 }
 
-/** A word has lost its quotes, so `"5"`, as `keymesh get` prints it, must still match a string. */
-function isSameWord(record: ReadRecord, word: Uint8Array): boolean {
+/** `"5"` is the word 5, as in a put, but also the string as `keymesh get` prints it. */
+function isSameQuotedWord(record: ReadRecord, word: Uint8Array): boolean {
   const quoted = utf8(JSON.stringify(utf8Text(word)))
   return isSameJsonOrText(record, word) || isSameJsonOrText(record, quoted)
 }
@@ -204,7 +210,7 @@ function isSameWord(record: ReadRecord, word: Uint8Array): boolean {
 /** Matches white space, a comment, a quoted word or a bare word. */
 const TOKEN = /\s+|#.*|"(?:[^"\\]|\\.)*"|'[^']*'|[^\s"']+/sy
 
-/** Splits a line into words, up to a `#` comment. Only double-quoted words support escapes. */
+/** Splits a line into words, which keep their quotes, up to a `#` comment. */
 function splitWords(line: string, location: string): readonly string[] {
   const words: string[] = []
   let isSeparated = true
@@ -236,11 +242,12 @@ function splitWords(line: string, location: string): readonly string[] {
     if (/^[\u2018\u201c\u201e]/.test(token)) {
       throw new InvalidOptions(`${location}: ${token[0]} is a typographic quote; use " or '`)
     }
-    if (!isSpace) words.push(unquote(token, location))
+    if (!isSpace) words.push(token)
   }
   return words
 }
 
+/** Only double-quoted words support escapes. */
 function unquote(token: string, location: string): string {
   if (token.startsWith("'")) return token.slice(1, -1)
   if (!token.startsWith('"')) return token

@@ -34,6 +34,10 @@ test('a line matches a string as `keymesh get` prints it', () => {
   expect(holdsFor('"5"', '{"if":[{"key":"k","value":"5"}]}')).toBe(false)
 })
 
+test.each(['5', 'true', 'null'])('the bare word %s matches no string', (word) => {
+  expect(holdsFor(`"${word}"`, `if k = ${word}`)).toBe(false)
+})
+
 test('deeply nested JSON equals only its own bytes', () => {
   const deep = '['.repeat(100_000) + ']'.repeat(100_000)
   expect([deep, `${deep} `].map((stored) => holdsFor(stored, `if k = ${deep}`))).toEqual([
