@@ -10,7 +10,7 @@ export class CallbackWork {
   failure: { readonly error: unknown } | undefined
   /** The error of the last read, if it has failed. */
   readError: unknown
-  /** The calls of layers in progress. Each relies on what it has read until it ends. */
+  /** The calls of layers that have begun to read. Each relies on its reads until it ends. */
   readonly layerCalls = new WaitGroup()
   readonly #context: Pick<BaseContext, 'clock' | 'timers'>
   readonly #running = new WaitGroup()
@@ -62,11 +62,7 @@ export class CallbackWork {
   /** Makes the commit wait for a call of a layer, such as a write to a table. */
   track(call: Promise<unknown>): void {
     this.#begin()
-    this.layerCalls.begin()
-    const end = (): void => {
-      this.layerCalls.end()
-      this.#running.end()
-    }
+    const end = (): void => this.#running.end()
     call.then(end, (error) => {
       this.#onCallFailed(error)
       end()

@@ -96,14 +96,15 @@ export class KeyedJob {
   }
 
   #withHolder<R>(use: (id: Uint8Array | undefined) => R | Promise<R>): Promise<R> {
-    const call = this.#lastCall.then(async () => {
+    const { work } = attemptOf(this.#tx)
+    const run = async (): Promise<R> => {
       const id = await this.#tx.get(this.#entry)
       const job = id && (await this.#tx.get(jobKey('pending', id)))
       return await use(job && id)
-    })
+    }
+    const call = this.#lastCall.then(() => work.layerCalls.track(run))
     this.#lastCall = call
     // The caller need not await the call, so its failure always fails the transaction.
-    const { work } = attemptOf(this.#tx)
     work.track(call.catch((error) => work.fail(error)))
     return call
   }

@@ -238,9 +238,10 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
   }
 
   #read<R>(run: () => Promise<R>): Promise<R> {
-    const read = Promise.allSettled([this.#lastWrite]).then(run)
+    const { work } = attemptOf(this.#tx)
+    const read = Promise.allSettled([this.#lastWrite]).then(() => work.layerCalls.track(run))
     this.#readsSinceWrite.push(read)
-    attemptOf(this.#tx).work.track(read)
+    work.track(read)
     return read.catch(throwWithCallers)
   }
 
@@ -256,8 +257,11 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
    */
   #enqueue<T, R>(fetched: Promise<T>, run: (fetched: T) => Promise<R>): Promise<R> {
     const earlier = [fetched, this.#lastWrite, ...this.#readsSinceWrite]
-    const write = Promise.allSettled(earlier).then(async () => await run(await fetched))
-    attemptOf(this.#tx).work.track(write)
+    const { work } = attemptOf(this.#tx)
+    const write = Promise.allSettled(earlier).then(() =>
+      work.layerCalls.track(async () => await run(await fetched))
+    )
+    work.track(write)
     this.#lastWrite = write
     this.#readsSinceWrite = []
     // Return a separate promise, so that a failure that the caller ignores is reported as

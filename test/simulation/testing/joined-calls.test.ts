@@ -394,3 +394,11 @@ test.each(['transaction', 'insert', 'upsert', 'insertMany'] as const)(
       expect(await db.orders.count()).toBe(0)
     })
 )
+
+test('a validator can write in a nested transaction', () =>
+  run(async (kv) => {
+    const charging = schema.refine(() => charge(kv, 1).then(() => true))
+    const db = await openTables(kv, { orders: defineTable({ schema: charging, key: 'id' }) })
+    await db.transaction((tx) => tx.orders.insert({ id: 1, paid: 0 }))
+    expect(await kv.get('wallet')).toBeLessThan(0)
+  }))
