@@ -3,7 +3,6 @@ import process from 'node:process'
 import { isatty } from 'node:tty'
 import { isError } from '../base/platform/errors.ts'
 import { type Descriptor, nonBlockingWriter } from '../base/platform/log-output.ts'
-import { withoutSecrets } from '../base/protocol/keys/redaction.ts'
 import { formatLogEntry } from './log-format.ts'
 
 /** When more output than this is buffered, the oldest lines are dropped. */
@@ -21,8 +20,6 @@ interface LogSinkOptions {
    * is full, and other errors if the reader has exited or the disk is full.
    */
   readonly write: (bytes: Uint8Array) => number
-  /** Changes each line before it is buffered. */
-  readonly redact?: ((line: string) => string) | undefined
   readonly formatDropNotice: (lines: number) => string
   /** Calls `run` after `ms`, without keeping the process alive. */
   readonly schedule: (run: () => void, ms: number) => void
@@ -58,7 +55,7 @@ export class LogSink {
   }
 
   write(line: string): void {
-    this.#add(Buffer.from(this.#options.redact?.(line) ?? line), this.#buffer.length)
+    this.#add(Buffer.from(line), this.#buffer.length)
     this.#flush()
     this.#dropOldest()
     this.#retryLater()
@@ -144,14 +141,7 @@ export function sinkFor(descriptor: Descriptor): LogSink {
     setTimeout(run, ms).unref()
   }
   const formatDropNotice = dropNoticeFormatter(isatty(descriptor))
-  // Messages and the log go to standard error. Standard output has results, such as a new token.
-  const redact = descriptor === 2 ? withoutSecrets : undefined
-  const sink = new LogSink({
-    write: nonBlockingWriter(descriptor),
-    redact,
-    formatDropNotice,
-    schedule
-  })
+  const sink = new LogSink({ write: nonBlockingWriter(descriptor), formatDropNotice, schedule })
   sinks.set(descriptor, sink)
   process.on('exit', () => sink.end())
   return sink

@@ -69,7 +69,8 @@ export function toCommandFailure(error: unknown): CommandFailure | undefined {
   }
   if (!(error instanceof KeyMeshError)) return undefined
   const { code, outcome, retryable } = error
-  const message = withoutSecrets(error.message)
+  // Work that has begun had valid input, and its error may contain the command that finishes it.
+  const message = outcome === 'unknown' ? error.message : withoutSecrets(error.message)
   const revision = 'revision' in error ? { revision: error.revision } : {}
   const id = 'id' in error ? { id: error.id } : {}
   const counter =

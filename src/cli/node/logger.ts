@@ -1,6 +1,7 @@
 import { isatty } from 'node:tty'
 import { pino } from 'pino'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
+import { withoutSecrets } from '../../base/protocol/keys/redaction.ts'
 import { journalPrefix } from '../journal.ts'
 import { formatLogEntry } from '../log-format.ts'
 import { type LogSink, sinkFor } from '../log-sink.ts'
@@ -14,7 +15,8 @@ export function stderrLogger(level: LogLevel, base: object | null = null): Logge
 function jsonLogger(level: LogLevel, lines: LogSink, base: object | null): Logger {
   const formatters = { level: (label: string) => ({ level: label }) }
   let prefix = ''
-  const out = pino({ level, base, formatters }, { write: (line) => lines.write(prefix + line) })
+  const write = (line: string): void => lines.write(prefix + withoutSecrets(line))
+  const out = pino({ level, base, formatters }, { write })
   return {
     log: (entryLevel, event, fields) => {
       prefix = journalPrefix(entryLevel)
@@ -35,12 +37,8 @@ function terminalLogger(level: LogLevel, lines: LogSink, base: object | null): L
   return {
     log: (entryLevel, event, fields = {}) => {
       if (!isEnabled(entryLevel)) return
-      lines.write(
-        formatLogEntry(
-          { level: entryLevel, time: Date.now(), event, fields: { ...base, ...fields } },
-          hasColors
-        )
-      )
+      const entry = { level: entryLevel, time: Date.now(), event, fields: { ...base, ...fields } }
+      lines.write(withoutSecrets(formatLogEntry(entry, hasColors)))
     },
     isEnabled,
     get linesDropped() {

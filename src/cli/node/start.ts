@@ -4,6 +4,7 @@ import { conditionOf } from '../../base/platform/disk.ts'
 import { errorMessage } from '../../base/platform/errors.ts'
 import type { Logger, LogLevel } from '../../base/platform/logger.ts'
 import { memoryLimit } from '../../base/platform/memory-limit.ts'
+import { withoutSecrets } from '../../base/protocol/keys/redaction.ts'
 import { OTHERS } from '../../core/storage/disk/permissions.ts'
 import { mapListeners, urlText } from '../../node/listener-urls.ts'
 import type { NodeOptions } from '../../node/options.ts'
@@ -130,7 +131,8 @@ function printReady(node: StartedNode, options: NodeOptions): void {
 /** Prints the error without a stack. Exits with 1 if a restart may help, otherwise with 2. */
 export function exitWithError(error: unknown, json = false): never {
   if (error instanceof StartInterrupted) process.exit(0)
-  const message = errorMessage(error) + (conditionOf(error) === 'unwritable' ? accessAdvice() : '')
+  const advice = conditionOf(error) === 'unwritable' ? accessAdvice() : ''
+  const message = withoutSecrets(errorMessage(error)) + advice
   const retryable = !needsOperator(error)
   if (json) {
     const code = retryable ? 'unavailable' : 'invalid_argument'

@@ -5,6 +5,8 @@ import { join } from 'node:path'
 import { inspect } from 'node:util'
 import { afterAll, expect, test } from 'vitest'
 import { freePorts } from '../../../cluster/ports.ts'
+import { incomplete } from '../../../src/cli/incomplete.ts'
+import { toCommandFailure } from '../../../src/cli/result.ts'
 import { connect } from '../../../src/client/index.ts'
 import { checkOptions } from '../../../src/node/options.ts'
 import { runCommand } from '../../support/processes/command.ts'
@@ -33,6 +35,16 @@ test.each<[string, Record<string, string>?]>([
   expect(code).not.toBe(0)
   expect(`${stdout}${stderr}`).toMatch(/\w/)
   expect(`${stdout}${stderr}`).not.toContain(PART)
+})
+
+test('a hash in the name of a key stays whole in warnings, and in commands to repeat', async () => {
+  const key = `b/${KEY.slice(0, 56)}`
+  const file = join(directory, 'rows.csv')
+  writeFileSync(file, `key,value\n${key},a\n${key},b\n`)
+  expect((await runCommand(['import', '--dry-run', file])).stderr).toContain(key)
+  const command = `keymesh undo --prefix ${key}`
+  const error = incomplete('undo', undefined, AbortSignal.abort(), command)
+  expect(toCommandFailure(error)?.message).toContain(command)
 })
 
 test.each(['seeds', 'token', 'timeout', 'consistency'])(
