@@ -33,6 +33,10 @@ const NEGATIVE_NUMBER = /^-[\d.]+$/
  * full-width signs.
  */
 const INNER_FORMULA = /(?:^ |[;|\t\r\n])[ "]*[=+\-@＝＋－＠]|^[＝＋－＠]/
+/** The same for the space as a delimiter. A word such as `-` or `+49` is no formula. */
+const FORMULA_WORD = / (?![=+\-@][\d.,]* )"*[=+\-@＝＋－＠]/
+
+const hasFormula = (text = ''): boolean => INNER_FORMULA.test(text) || FORMULA_WORD.test(text)
 
 const CSV_PROBLEMS: Readonly<Record<string, string>> = {
   CSV_QUOTE_NOT_CLOSED: OPEN_QUOTE,
@@ -45,7 +49,7 @@ interface Header {
 }
 
 function writeRow(fields: Fields): string {
-  if (INNER_FORMULA.test(fields.contentEncoding ?? '')) {
+  if (hasFormula(fields.contentEncoding)) {
     throw new InvalidOptions(
       `the content encoding of the key ${quote(fields.key ?? fields.keyBase64 ?? '')} would be a ` +
         'formula in a spreadsheet; export it with --format jsonl'
@@ -69,7 +73,7 @@ function writeRow(fields: Fields): string {
 /** An apostrophe within the text would not do: an import could not tell it from the user's own. */
 function encodedIfFormula(fields: Fields, name: 'key' | 'value'): Fields {
   const text = fields[name] ?? ''
-  if (!INNER_FORMULA.test(text)) return {}
+  if (!hasFormula(text)) return {}
   return { [name]: undefined, [`${name}Base64`]: Buffer.from(text).toString('base64') }
 }
 

@@ -51,7 +51,7 @@ test.each(['jsonl', 'csv'] as const)('%s returns exactly the exported bytes', as
   expect(await read(header + lines.join(''), undefined, 'hex')).toEqual(expected)
 })
 
-test.each([',', ';', '\t', '|'])(
+test.each([',', ';', '\t', '|', ' '])(
   'no exported cell is a formula if split at %j',
   async (delimiter) => {
     const pairs = await fc.sample(fc.tuple(anyBytes, anyBytes), { seed: 1, numRuns: 1_000 })
@@ -64,7 +64,9 @@ test.each([',', ';', '\t', '|'])(
             .split(new RegExp(`[${delimiter}\r\n]`))
             .map((cell, i) => (i ? cell.replace(/^"+/, '') : cell))
     )
-    expect(cells.filter((cell) => /^ *[=+\-@＝]/.test(cell) && !/^-[\d.]+$/.test(cell))).toEqual([])
+    // A lone sign is text.
+    const harmless = delimiter === ' ' ? /^[=+\-@][\d.,]*$/ : /^-[\d.]+$/
+    expect(cells.filter((cell) => /^ *[=+\-@＝]/.test(cell) && !harmless.test(cell))).toEqual([])
   }
 )
 
