@@ -95,7 +95,7 @@ export async function remove(invocation: Invocation): Promise<CommandResult> {
   const existed = ID.test(id) && (await withKeys(invocation, (keys) => keys.remove(id)))
   // An id without a record may be in a backup.
   const isRecorded = ID.test(id) && (await recordRemoval(invocation, id))
-  if (existed) return doneWith({ id, removed: true }, `removed access key ${id}`)
+  if (existed) return doneWith({ id, removed: true }, `removed access key ${id}`, isRecorded)
   const hint = isRecorded ? ', and no restore can bring it back now' : ''
   throw errorOf(
     failure('not_found', `there is no such access key${hint}; see "keymesh s3 list-keys"`)

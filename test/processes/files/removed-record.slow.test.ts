@@ -32,13 +32,13 @@ test('a node refuses an access key that the policy lists, although its record ex
   await fails(s3.listBuckets(), 'InvalidAccessKeyId')
 })
 
-test('a key is revoked even if its removal cannot be recorded', async () => {
+test('a key is revoked even if its removal cannot be recorded, but the exit code is 1', async () => {
   const { node, id, s3 } = await startWithKey()
   const length = Math.floor((POLICY_BYTES_MAX - 12) / 21)
   const removedKeys = Array.from({ length }, (_, i) => `KM${String(i).padStart(18, '0')}`)
   const policy = { ...EMPTY_POLICY, removedKeys }
   await changePolicy(node.server, { type: 'user import', policy }, 60_000)
   const { code, stderr } = await runCommand(['s3', 'remove-key', id, '--seed', node.p2p])
-  expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('the maximum is') })
+  expect({ code, stderr }).toEqual({ code: 1, stderr: expect.stringContaining('the maximum is') })
   await fails(s3.listBuckets(), 'InvalidAccessKeyId')
 })
