@@ -8,7 +8,13 @@ import { fetchFullMap } from '../../client/auth/administration.ts'
 import { hasCode, isTemporary } from '../../client/calls/promises.ts'
 import { backendOf } from '../../client/keymesh.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import { type BackupOptions, createBackup, usersIn } from '../../layers/backup-files/create.ts'
+import {
+  type BackupOptions,
+  createBackup,
+  hasUsers,
+  UNKNOWN_USERS,
+  usersIn
+} from '../../layers/backup-files/create.ts'
 import type { BackupHeader } from '../../layers/backup-files/file-format.ts'
 import { usersOf } from '../../layers/backup-files/file-reader.ts'
 import {
@@ -118,7 +124,7 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
         return write(bytes)
       })
       const name = isStandardOutput(job.path) ? 'standard output' : job.path
-      return { ...summary, name, size: progress.bytes, hasUsers: users !== undefined }
+      return { ...summary, name, size: progress.bytes, hasUsers: hasUsers(users) }
     })
     // The only other key is the marker of the store.
     if (scope !== undefined && past && report.keys <= 1) {
@@ -139,7 +145,7 @@ async function readUsers({ wantsUsers }: Job, invocation: Invocation, router: Re
   } catch (error) {
     if (withUsers || !(hasCode(error, 'forbidden') || isTemporary(error))) throw error
     printMessage(`the backup will lack the users: ${errorMessage(error)}`)
-    return undefined
+    return invocation.connection.token === undefined ? undefined : UNKNOWN_USERS
   }
 }
 

@@ -9,6 +9,7 @@ import type { ClusterId } from '../../base/protocol/ids.ts'
 import { changePolicy, fetchFullMap } from '../../client/auth/administration.ts'
 import { backendOf } from '../../client/keymesh.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
+import { hasUsers } from '../../layers/backup-files/create.ts'
 import { refusal } from '../../layers/moments/cluster.ts'
 import { requireTokens } from '../../layers/sealed-cluster/require-tokens.ts'
 import { awaitEnforcement } from '../access/changes.ts'
@@ -20,7 +21,7 @@ import { targetOf } from './target.ts'
 export interface SavedUsers {
   readonly source: ClusterId
   readonly encoded: Uint8Array | undefined
-  /** False if later files lack users, so that some of these may have been removed since. */
+  /** False if the newest file lacks users, so that some of these may have been removed since. */
   readonly isLatest: boolean
 }
 
@@ -35,6 +36,9 @@ export interface AccessPlan {
 const WOULD_BE_OPEN =
   'the backup is of a cluster that requires tokens, but this one serves callers without a token. ' +
   'Run "keymesh auth enable" first, or add --with-users to restore the users and require tokens'
+const MAY_BE_OPEN =
+  'the backup was made with a token and lacks the users, but this cluster serves callers without ' +
+  `a token. Create users and run "keymesh auth enable" first, or add --prefix '' to leave it open`
 const KEEPS_USERS =
   'the cluster keeps its users and roles; to restore those of the backup, even if they were ' +
   'removed since, add --with-users'
@@ -73,7 +77,7 @@ export async function planAccess(
   if (invocation.values.get('withUsers') === true || (isNew && isLatest && !isSelection))
     return { policy: saved, hasUsers: true, enablesAuth }
   if (!isSelection) {
-    if (isForeign && enablesAuth) throw refusal(WOULD_BE_OPEN)
+    if (isForeign && enablesAuth) throw refusal(hasUsers(encoded) ? WOULD_BE_OPEN : MAY_BE_OPEN)
     if (saved.users.length > 0 && !invocation.connection.isQuiet)
       printMessage(isLatest ? KEEPS_USERS : OUTDATED_USERS)
   }

@@ -1,3 +1,4 @@
+import { hasUsers } from '../../layers/backup-files/create.ts'
 import { BackupReader, InvalidBackup } from '../../layers/backup-files/file-reader.ts'
 import { type BackupFile, InputFiles, requireComplete } from '../data-files/input-files.ts'
 import { printFailure } from '../output.ts'
@@ -45,7 +46,7 @@ async function readAll(files: readonly BackupFile[], progress: Progress): Promis
       progress.bytes = bytes + reader.bytesRead
       progress.fraction = progress.bytes / total
     }
-    reports.push({ ...file, counts: reader.counts, hasUsers: reader.users !== undefined })
+    reports.push({ ...file, counts: reader.counts, hasUsers: hasUsers(reader.users) })
   }
   return reports
 }

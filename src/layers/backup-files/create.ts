@@ -1,5 +1,6 @@
 import { EMPTY_POLICY, POLICY } from '../../base/protocol/access/policy.ts'
 import type { BackupRecord } from '../../base/protocol/backup/records.ts'
+import { equalBytes } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { type Corrected, clockOffsetOf } from '../../base/protocol/history/dates.ts'
@@ -61,6 +62,12 @@ const REVISIONS_WENT_BACK =
 /** The users of a backup: the cluster's policy. Only `--with-users` saves an empty one. */
 export const usersIn = ({ policy }: ClusterMap, withUsers: boolean): Uint8Array | undefined =>
   policy ?? (withUsers ? POLICY.encode(EMPTY_POLICY) : undefined)
+
+/** Stands for users that a caller with a token could not read. No cluster has this policy. */
+export const UNKNOWN_USERS: Uint8Array = POLICY.encode({ ...EMPTY_POLICY, isEnabled: true })
+
+export const hasUsers = (saved: Uint8Array | undefined): boolean =>
+  saved !== undefined && !equalBytes(saved, UNKNOWN_USERS)
 
 /**
  * Writes a point-in-time backup. `keys` counts the selected keys, changed or not. Rejects with

@@ -8,7 +8,7 @@ import { writeBackupFile } from '../../../src/layers/backup-files/file-format.ts
 import { startNode } from '../../../src/node/start-node.ts'
 import { capture, readerOf } from '../../support/backup/fixture.ts'
 import { NodeSandbox } from '../../support/processes/harness.ts'
-import { tokenOf, USERS } from '../../support/server/users.ts'
+import { roleOf, tokenOf, USERS } from '../../support/server/users.ts'
 import { Command } from '../standby/site.ts'
 
 // Restores and standbys never widen access.
@@ -92,6 +92,20 @@ test('only a new cluster gets the users, and it then requires tokens', TIMEOUT, 
   expect(other.server.access.policy).toMatchObject({ users: [], removedKeys: ['KM1'] })
   await other.start(`restore ${file} --with-users`).exits()
   expect([await other.statusFor(), await other.statusFor('ada')]).toEqual([401, 200])
+})
+
+test('a backup by a user who is no admin does not end up in an open cluster', TIMEOUT, async () => {
+  const [live, fresh] = await Promise.all([startSecured(), startCluster()])
+  const [file, token] = [live.path('backup'), live.path('ada')]
+  await live.change({ type: 'role set', role: roleOf('ada', { read: [new Uint8Array()] }) })
+  writeFileSync(token, formatToken(tokenOf('ada')))
+  const backup = `backup ${file} --seed ${live.tokenSeed()} --token-file ${token} --timeout 60s`
+  expect(await new Command(backup, {}).exits()).toContain('without users')
+  expect(await fresh.start(`restore ${file}`).exits(1)).toContain('auth enable')
+  expect(await fresh.statusFor()).toBe(404)
+  await fresh.fill()
+  await fresh.enable()
+  expect(await fresh.start(`restore ${file}`).exits()).not.toContain('users')
 })
 
 test('a backup that does not say so counts as requiring tokens', TIMEOUT, async () => {
