@@ -24,6 +24,29 @@ export function utf8Text(bytes: Uint8Array): string | undefined {
   }
 }
 
+/** Returns undefined unless `bytes` are JSON in UTF-8. */
+export function jsonValue(bytes: Uint8Array | undefined): unknown {
+  try {
+    return JSON.parse((bytes && utf8Text(bytes)) ?? '')
+  } catch {
+    return undefined
+  }
+}
+
+/**
+ * Encodes text that has one character per byte. Unlike TextEncoder, it allocates no native memory
+ * for a short text.
+ */
+export function latin1Bytes(text: string): Uint8Array {
+  const bytes = new Uint8Array(text.length)
+  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i)
+  return bytes
+}
+
+/** Views a Buffer as a plain Uint8Array, so that `slice` copies. `Buffer.slice` does not. */
+export const toPlainBytes = (bytes: Uint8Array): Uint8Array =>
+  new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+
 /**
  * Returns `value` as a Uint8Array of this realm without copying, or undefined for other types.
  * `instanceof` alone misses arrays from other realms, such as `node:vm` and test runners.

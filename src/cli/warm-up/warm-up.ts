@@ -1,7 +1,7 @@
-import process from 'node:process'
 import { setTimeout as pause } from 'node:timers/promises'
 import { errorMessage } from '../../base/platform/errors.ts'
 import type { Logger } from '../../base/platform/logger.ts'
+import { cpuMs } from '../../base/platform/process-usage.ts'
 import { ScratchCluster } from './scratch-cluster.ts'
 import { ScratchLoad } from './scratch-load.ts'
 
@@ -53,14 +53,15 @@ export async function warmUp(options: WarmUpOptions): Promise<void> {
 /** Returns the number of requests that the scratch cluster has served. */
 async function exercise(cluster: ScratchCluster, options: WarmUpOptions): Promise<number> {
   const { signal, realWork } = options
-  const { requests, cpuMs, durationMs } = { ...LIMITS, ...options.limits }
+  const limits = { ...LIMITS, ...options.limits }
+  const { requests, durationMs } = limits
   const deadline = performance.now() + durationMs
-  const cpuMsMax = usedCpuMs() + cpuMs
+  const cpuMsMax = cpuMs() + limits.cpuMs
   let urls: URL[] | undefined
   let load: ScratchLoad | undefined
   let idleIntervals = 0
   try {
-    while (!signal.aborted && performance.now() < deadline && usedCpuMs() < cpuMsMax) {
+    while (!signal.aborted && performance.now() < deadline && cpuMs() < cpuMsMax) {
       if (cluster.fault !== undefined) throw cluster.fault
       const workBefore = realWork()
       if (idleIntervals >= IDLE_INTERVALS_MIN) urls ??= await cluster.open()
@@ -78,9 +79,4 @@ async function exercise(cluster: ScratchCluster, options: WarmUpOptions): Promis
   } finally {
     load?.close()
   }
-}
-
-function usedCpuMs(): number {
-  const { user, system } = process.cpuUsage()
-  return (user + system) / 1_000
 }

@@ -1,5 +1,5 @@
 import { KEY_PERMISSIONS, type KeyPermission } from '../../base/protocol/access/policy.ts'
-import { utf8Text } from '../../base/protocol/bytes.ts'
+import { jsonValue } from '../../base/protocol/bytes.ts'
 import { SOCKET_TOKEN_BYTES_MAX } from '../../base/protocol/links/socket-login.ts'
 import { fromBase64Url } from './base64url.ts'
 
@@ -115,9 +115,5 @@ function normalizeClaims(claims: Readonly<Record<string, unknown>>): VisitorClai
 /** The result has no fields unless that part of the token is a JSON object. */
 function jsonPart(token: string, index: number): Readonly<Record<string, unknown>> {
   const bytes = fromBase64Url(token.slice(0, VISITOR_TOKEN_LENGTH_MAX).split('.')[index] ?? '')
-  try {
-    return Object(JSON.parse((bytes && utf8Text(bytes)) ?? ''))
-  } catch {
-    return {}
-  }
+  return Object(jsonValue(bytes))
 }

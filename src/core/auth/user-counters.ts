@@ -19,9 +19,7 @@ export class UserCounters {
 
   of(principal: string): Counters {
     const name = countedName(principal)
-    const counters = this.#byName.get(name) ?? { requests: 0, denied: 0, limited: 0 }
-    this.#byName.set(name, counters)
-    return counters
+    return this.#byName.getOrInsertComputed(name, () => ({ requests: 0, denied: 0, limited: 0 }))
   }
 
   forgetRemoved(accounts: Accounts): void {

@@ -1,4 +1,4 @@
-import { utf8Text } from '../../base/protocol/bytes.ts'
+import { latin1Bytes, utf8Text } from '../../base/protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 
@@ -11,7 +11,7 @@ const PLAIN = /^[\x20-\x24\x26-\x2d\x2f-\x7e][\x20-\x24\x26-\x7e]*$/
 export function decodeUrlKey(text: string, encoding: Encoding): Uint8Array {
   // Fast path: most keys need no decoding and have one byte per character.
   if (encoding === undefined && PLAIN.test(text) && text.length <= KEY_BYTES_MAX)
-    return asciiBytes(text)
+    return latin1Bytes(text)
   const plain = percentDecode(text)
   const key =
     encoding === undefined ? plain : readBase64url(Buffer.from(plain).toString(), 'the key')
@@ -24,16 +24,6 @@ export function decodeUrlKey(text: string, encoding: Encoding): Uint8Array {
   }
   if (encoding === undefined) checkText(key)
   return key
-}
-
-/**
- * Encodes ASCII text. Avoids TextEncoder, which always allocates native memory, whereas a short
- * `new Uint8Array` stays on the V8 heap.
- */
-function asciiBytes(text: string): Uint8Array {
-  const bytes = new Uint8Array(text.length)
-  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i)
-  return bytes
 }
 
 export function decodeHeaderKey(name: string, text: string): Uint8Array {

@@ -1,4 +1,4 @@
-import { concatBytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
+import { concatBytes, latin1Bytes, startsWith, utf8 } from '../../base/protocol/bytes.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
 import type { KeyChange } from '../../base/protocol/keys/record.ts'
 import { JOB_IDS, JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue/jobs.ts'
@@ -127,7 +127,7 @@ export class Dispatcher {
 
   #answer(poll: Poll, ids: readonly string[]): void {
     this.#polls.delete(poll)
-    poll.responder.respond(ok(this.#deps.state.applied.index, JOB_IDS.encode(ids.map(bytesOf))))
+    poll.responder.respond(ok(this.#deps.state.applied.index, JOB_IDS.encode(ids.map(latin1Bytes))))
   }
 
   #reject(poll: Poll, { message }: Failure): void {
@@ -196,11 +196,4 @@ export class Dispatcher {
   }
 }
 
-const keyOf = (prefix: Uint8Array, id: string): Uint8Array => concatBytes([prefix, bytesOf(id)])
-
-/** Reverses `keyText`. */
-export function bytesOf(id: string): Uint8Array {
-  const bytes = new Uint8Array(id.length)
-  for (let i = 0; i < id.length; i++) bytes[i] = id.charCodeAt(i)
-  return bytes
-}
+const keyOf = (prefix: Uint8Array, id: string): Uint8Array => concatBytes([prefix, latin1Bytes(id)])

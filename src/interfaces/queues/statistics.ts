@@ -1,4 +1,4 @@
-import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { latin1Bytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import type { ListedQueue } from '../../base/protocol/inspection/api.ts'
 import { partitionOfPrefix } from '../../base/protocol/keys/partitioning.ts'
@@ -9,7 +9,6 @@ import type { Replica } from '../../core/replication/replica.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import { changedKey, hasShortHeader, withoutValue } from '../../core/state/keys/keys.ts'
 import { dataKey, keyText, userKeyOf } from '../../core/state/rows/row-keys.ts'
-import { bytesOf } from './dispatcher.ts'
 import { JobCounter, type KeyRead, parseCountedKey } from './job-counter.ts'
 import { QueueSearch } from './queue-search.ts'
 
@@ -156,7 +155,7 @@ export class QueueStatistics {
       known.usedAt = this.#refreshedAt
       return known.counter
     }
-    const names = namesOf(bytesOf(prefix))
+    const names = namesOf(latin1Bytes(prefix))
     if (names === undefined) return undefined
     if (this.#queueCount >= QUEUES_MAX) this.#makeRoom()
     const counter = new JobCounter(prefix)
@@ -199,7 +198,7 @@ export class QueueStatistics {
 
   #read(task: JobCounter | Partition, partition: Partition, read: KeyRead): void {
     const textOf = (rowKey: Uint8Array): string => keyText(userKeyOf(rowKey))
-    const span = { gte: dataKey(bytesOf(read.start)), lt: dataKey(bytesOf(read.end)) }
+    const span = { gte: dataKey(latin1Bytes(read.start)), lt: dataKey(latin1Bytes(read.end)) }
     const range = { ...span, reverse: false, isHeadEnough: hasShortHeader }
     const project = (row: Uint8Array): Uint8Array => {
       if (isPaced(task)) this.#searchBudget -= row.length / 1_024

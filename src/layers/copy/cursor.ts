@@ -1,4 +1,4 @@
-import { utf8 } from '../../base/protocol/bytes.ts'
+import { jsonValue, utf8 } from '../../base/protocol/bytes.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { ClusterId, GroupId } from '../../base/protocol/ids.ts'
 
@@ -49,7 +49,7 @@ export function encodeCursor(cursor: Cursor, time: number): Uint8Array {
 
 /** Returns undefined for any other value. */
 export function decodeCursor(value: Uint8Array): Cursor | undefined {
-  const { format, source, position, seen } = Object(parseJson(value))
+  const { format, source, position, seen } = Object(jsonValue(value))
   const { stamp, written, completeAt, scan = { at: 0, start: '' } } = Object(position)
   const { revisions, change = { stamp: 0, group: 0 } } = Object(seen)
   const numbers = [stamp, written, completeAt, scan?.at, revisions, change?.stamp, change?.group]
@@ -58,12 +58,4 @@ export function decodeCursor(value: Uint8Array): Cursor | undefined {
     numbers.every((n) => Number.isSafeInteger(n) && n >= 0) &&
     [source?.cluster, source?.prefix, scan.start].every((text) => typeof text === 'string')
   return isValid ? { source, position, seen } : undefined
-}
-
-function parseJson(value: Uint8Array): unknown {
-  try {
-    return JSON.parse(new TextDecoder().decode(value))
-  } catch {
-    return undefined
-  }
 }

@@ -1,5 +1,4 @@
-import { isError } from '../../platform/errors.ts'
-import { utf8, utf8Text } from '../bytes.ts'
+import { jsonValue, utf8 } from '../bytes.ts'
 import type { Stamp } from '../history/stamp.ts'
 import type { ClusterId } from '../ids.ts'
 import { isSealedEpoch, type StoredSeal } from './seal.ts'
@@ -99,7 +98,7 @@ export function isAuthentic({ epoch }: StandbyCursor, revision: number, seal: St
 
 /** Returns undefined unless the value has the form of a cursor. See `isAuthentic`. */
 export function decodeCursor(value: Uint8Array | undefined): StandbyCursor | undefined {
-  const cursor = value && (parseJson(utf8Text(value) ?? '') as StandbyCursor | null)
+  const cursor = jsonValue(value) as StandbyCursor | null | undefined
   const isValid =
     typeof cursor?.cluster === 'string' &&
     typeof cursor.source === 'string' &&
@@ -109,13 +108,4 @@ export function decodeCursor(value: Uint8Array | undefined): StandbyCursor | und
     isSealedEpoch(cursor.epoch) &&
     Array.isArray(cursor.ownUsers)
   return isValid ? cursor : undefined
-}
-
-function parseJson(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch (error) {
-    if (isError(error) && error.name === 'SyntaxError') return null
-    throw error
-  }
 }

@@ -1,5 +1,5 @@
 import { Packr, RESERVE_START_SPACE } from 'msgpackr/pack'
-import { Malformed } from '../bytes.ts'
+import { Malformed, toPlainBytes } from '../bytes.ts'
 import { type Dialect, readMsgpack } from './msgpack-reader.ts'
 
 const FRAME_HEADS: Dialect = {
@@ -30,11 +30,6 @@ export function pack(value: unknown): Uint8Array {
 /** Like `pack`, but leaves `reserved` bytes (at most 255) in front for the caller to fill. */
 export function packAfter(reserved: number, value: unknown): Uint8Array {
   return toPlainBytes(packr.pack(value, RESERVE_START_SPACE | reserved))
-}
-
-/** Converts a Buffer to a plain Uint8Array, because a Buffer's `slice` does not copy. */
-function toPlainBytes(bytes: Uint8Array): Uint8Array {
-  return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
 }
 
 /**

@@ -1,6 +1,6 @@
 import { type Disk, type Done, type RestorableFile, readFile } from '../../../base/platform/disk.ts'
 import type { Random } from '../../../base/platform/random.ts'
-import { ByteReader, ByteWriter, Malformed, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, jsonValue, Malformed, utf8 } from '../../../base/protocol/bytes.ts'
 import {
   type ClusterMap,
   decodeClusterMap,
@@ -146,11 +146,7 @@ const hasChecksum = (format: unknown): format is number =>
 
 function identityFields(disk: Pick<Disk, 'size' | 'read'>): Record<string, unknown> | undefined {
   const bytes = readFile(disk, IDENTITY_FILE)
-  try {
-    return bytes && { ...JSON.parse(utf8Text(bytes) ?? '') }
-  } catch {
-    return {}
-  }
+  return bytes && { ...Object(jsonValue(bytes)) }
 }
 
 function writeIdentity(disk: Disk, identity: Identity, format: number): Identity {

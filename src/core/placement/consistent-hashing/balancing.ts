@@ -64,11 +64,9 @@ export class RingNeighbours {
   }
 
   nearest(partition: number): readonly number[] {
-    const cached = this.#walks.get(partition)
-    if (cached !== undefined) return cached
-    const walk = this.#ring.walk(`partition ${partition}`, RING_WALK_MAX)
-    this.#walks.set(partition, walk)
-    return walk
+    return this.#walks.getOrInsertComputed(partition, () =>
+      this.#ring.walk(`partition ${partition}`, RING_WALK_MAX)
+    )
   }
 
   /** The rank of `node` among the nearest nodes, or RING_WALK_MAX if it is further away. */
@@ -460,9 +458,7 @@ function zonesOf(nodes: readonly PlannedNode[]): readonly number[][] {
   const zones = new Map<string, number[]>()
   for (const [i, { id, zone }] of nodes.entries()) {
     const name = zone === '' ? `node ${id}` : `zone ${zone}`
-    const members = zones.get(name)
-    if (members === undefined) zones.set(name, [i])
-    else members.push(i)
+    zones.getOrInsert(name, []).push(i)
   }
   return [...zones.values()]
 }

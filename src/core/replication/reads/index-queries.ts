@@ -118,9 +118,7 @@ export class IndexQueries {
   }
 
   #lagOf(log: LogPort): FollowerLag {
-    const lag = this.#lags.get(log) ?? new FollowerLag()
-    this.#lags.set(log, lag)
-    return lag
+    return this.#lags.getOrInsertComputed(log, () => new FollowerLag())
   }
 
   endTurn(): void {

@@ -33,9 +33,7 @@ export class TransferWaits<T extends { readonly request: Request }> {
     const { kind, consistency } = active.request
     if (!HELD_KINDS.has(kind) || consistency !== 'strong') return false
     probe('server: a request waits for a leadership transfer')
-    const held = this.#held.get(replica)
-    if (held === undefined) this.#held.set(replica, [active])
-    else held.push(active)
+    this.#held.getOrInsert(replica, []).push(active)
     return true
   }
 

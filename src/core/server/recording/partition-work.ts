@@ -17,8 +17,7 @@ export class PartitionWork {
 
   add(partition: number, amount: number, cause: Cause | undefined, now: number): void {
     const minute = this.#expire(now)
-    const sums = this.#minutes.get(minute) ?? new Map<number, Attributed>()
-    this.#minutes.set(minute, sums)
+    const sums = this.#minutes.getOrInsertComputed(minute, () => new Map<number, Attributed>())
     addTo(sums, partition, { amount, cause, lead: cause === undefined ? 0 : amount })
   }
 

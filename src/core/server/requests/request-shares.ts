@@ -217,12 +217,7 @@ export class RequestShares {
   }
 
   #tablesOf(replica: Replica): PartitionTables {
-    let tables = this.#tables.get(replica)
-    if (tables === undefined) {
-      tables = new PartitionTables(replica)
-      this.#tables.set(replica, tables)
-    }
-    return tables
+    return this.#tables.getOrInsertComputed(replica, () => new PartitionTables(replica))
   }
 }
 

@@ -118,9 +118,7 @@ export class MessageOrder {
   }
 
   #queueOf(owner: NodeId | GroupId): Arrival[] {
-    const queue = this.#queues.get(owner) ?? []
-    this.#queues.set(owner, queue)
-    return queue
+    return this.#queues.getOrInsertComputed(owner, () => [])
   }
 
   /** Delivers a publication after those of its predecessors that have arrived. */

@@ -14,7 +14,7 @@ import { HeldValues, keptBytesMaxOf } from '../evaluation/held-values.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
 import type { AsyncRows } from '../long-calls/long-call.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { forAll, groupBy } from './partition-client.ts'
+import { forAll } from './partition-client.ts'
 
 type Done = (failed: Failure | undefined) => void
 
@@ -74,7 +74,7 @@ export function fetchKeys({ client, settings }: ExecutorDeps, request: KeyFetch,
     const some: ByteString[] = []
     for (let key = remaining.next(); !key.done; key = remaining.next())
       if (some.push(key.value) === ITEMS_PER_STEP) break
-    const groups = groupBy(some, (key) => settings.layout.groupOfStored(key))
+    const groups = Map.groupBy(some, (key) => settings.layout.groupOfStored(key))
     const onEnded: Done = (failed) =>
       failed === undefined && some.length === ITEMS_PER_STEP && !request.isEnough?.()
         ? fetchSome()

@@ -12,7 +12,7 @@ import type {
   OutcomeWaiter
 } from '../../../client/routing/calls/types.ts'
 import type { ExecutorDeps } from './deps.ts'
-import { CALL_OPTIONS, failureReply, groupBy, isTemporary } from './partition-client.ts'
+import { CALL_OPTIONS, failureReply, isTemporary } from './partition-client.ts'
 import type { Lease } from './session-pool.ts'
 
 export const POLL_RETRY_MS = 100
@@ -147,7 +147,9 @@ export function awaitChange(
     if (ok) end()
     else if (!hasEnded) cancels.push(deps.context.timers.after(POLL_RETRY_MS, end))
   }
-  for (const [group, some] of groupBy(keys, ({ storedKey }) => layout.groupOfStored(storedKey))) {
+  for (const [group, some] of Map.groupBy(keys, ({ storedKey }) =>
+    layout.groupOfStored(storedKey)
+  )) {
     cancels.push(deps.client.poll(group, { type: 'await-change', keys: some }, onAnswer))
   }
   return { end }

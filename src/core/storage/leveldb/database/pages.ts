@@ -1,7 +1,7 @@
 import type { ClassicLevel, Iterator, IteratorOptions } from 'classic-level'
 import { errorCode } from '../../../../base/platform/errors.ts'
 import { isLastPage, type KeyRange, PAGE_BYTES } from '../../../../base/platform/state-store.ts'
-import { compareBytes } from '../../../../base/protocol/bytes.ts'
+import { compareBytes, toPlainBytes } from '../../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../../base/protocol/encoding/slab.ts'
 import { keyText } from '../../structures/key-text.ts'
 import { withoutMarker } from './empty-values.ts'
@@ -40,11 +40,6 @@ const UNLIMITED_BYTES = 2 ** 31
  */
 const RETAINED_BYTES_MAX = 16 * 1024
 
-/** Views a Buffer as a plain Uint8Array, so that `slice` copies. `Buffer.slice` does not. */
-export function toUint8Array(bytes: Uint8Array): Uint8Array {
-  return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
-}
-
 export async function readVerifiedPage(
   level: Level,
   range: KeyRange,
@@ -80,7 +75,7 @@ export async function readRow(level: Level, { gte, lt }: KeyRange): Promise<Entr
     if (value === undefined) return []
     // A large value has ended the first read. Otherwise this one returns at once.
     await iterator.nextv(1)
-    return [[gte, withoutMarker(toUint8Array(value))]]
+    return [[gte, withoutMarker(toPlainBytes(value))]]
   } finally {
     await iterator.close()
   }
@@ -101,7 +96,7 @@ export async function readPage(level: Level, range: KeyRange, limit: number): Pr
     (key) => key,
     (iterator, entries) =>
       skip === undefined
-        ? readRows(iterator, limit, entries, toUint8Array)
+        ? readRows(iterator, limit, entries, toPlainBytes)
         : readSkipping(iterator, limit, entries, { skip, lt })
   )
 }
@@ -273,7 +268,7 @@ async function readSkipping(
     for (const [key, value] of rows) {
       isSkipping = next !== undefined && compareBytes(key, next) < 0
       if (isSkipping) continue
-      const entry = [toUint8Array(key), withoutMarker(toUint8Array(value))] as const
+      const entry = [toPlainBytes(key), withoutMarker(toPlainBytes(value))] as const
       entries.push(entry)
       bytes += key.length + entry[1].length
       next = skip(...entry)
