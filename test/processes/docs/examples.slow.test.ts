@@ -28,7 +28,7 @@ import { Aedes } from 'aedes'
 import { connect, hasCode, type KeyEntry, type KeyMesh, type Lock } from 'keymesh'
 import { createClient, liveConnection, liveKey, refreshToken } from 'keymesh'
 import { emitter, persistence } from 'keymesh/aedes'
-import { copy } from 'keymesh/copy'
+import { copy, endCopy } from 'keymesh/copy'
 import { type Files, openFiles } from 'keymesh/files'
 import { type Job, type Queue } from 'keymesh/queue'
 import { useKey, useLiveQuery } from 'keymesh/react'
@@ -56,7 +56,7 @@ const sandbox = new NodeSandbox()
 const addresses: Record<string, string> = {}
 let seed = ''
 
-/** To save time, `npm test` uses one node for all three addresses of the manual. */
+/** Except in the long tests, one node serves all three addresses of the manual, to save time. */
 async function startCluster(): Promise<Pick<ProcessCluster, 'nodes' | 'urls'>> {
   if (IS_LONG) return await sandbox.cluster({ partitions: 4 }).start()
   const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])

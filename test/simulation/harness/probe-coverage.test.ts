@@ -55,5 +55,5 @@ test('the seeds must reach the probes that are not listed as rare', () => {
 test('the probes that are listed as rare exist, and their list only shrinks', () => {
   expect(new ProbeCoverage().unknown).toEqual([])
   // Lower this number with the list, and never raise it.
-  expect(RARE_PROBES).toHaveLength(46)
+  expect(RARE_PROBES).toHaveLength(45)
 })

@@ -44,7 +44,6 @@ export const RARE_PROBES: readonly string[] = [
   'routing: one copy is rejected while another is in flight',
   'server: a client sends an internal command',
   'server: a placement change fails',
-  'server: an old client cannot reach the leader',
   'server: stops before all leadership is transferred',
   'state: a barrier stops a command',
   'state: a key is lost with the outcome of a command',

@@ -335,8 +335,12 @@ test('a malformed or foreign token returns 400 on reads and writes', async () =>
 test('a long version 1 token is accepted', async () => {
   backend.clusterView = viewOf(backend, 4_096, 2)
   const long = tokenWith(
-    many.map(({ group, applied }) => `${group.toString(36)}-${applied.toString(36)}`).join('_')
+    many
+      .slice(0, 1_000)
+      .map(({ group, applied }) => `${group.toString(36)}-${applied.toString(36)}`)
+      .join('_')
   )
+  expect(long.length).toBeGreaterThan(TOKEN_LENGTH_MAX)
   const headers = { 'keymesh-session': long }
   const responses = [
     await send('/v1/kv/a', { headers }),

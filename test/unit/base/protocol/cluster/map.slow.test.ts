@@ -105,10 +105,12 @@ test('a view round-trips, except for nodes that are not in the map', async () =>
         .filter(({ group }) => ((gone >> group) & 1) === 1)
         .map((placement, i) => ({ ...placement, sentBytes: i * 1_000_000 }))
       const waiting = picks.length
-      const view: ClusterView = { map, leaders, unreachable, low, full, moving, waiting }
+      const versions = new Map(low.map((node) => [node, 8]))
+      const view: ClusterView = { map, leaders, unreachable, low, full, moving, waiting, versions }
       expect(decodeClusterView(encodeClusterView(view))).toEqual(view)
       const withUnknownNode = encodeClusterView({
         map,
+        versions,
         leaders: [...leaders, unknownNode],
         unreachable: [unknownNode, ...unreachable],
         low: [...low, unknownNode],
@@ -181,9 +183,8 @@ test('the decoder enforces every rule of the format', () => {
 test('a view with an unknown version or node index is rejected', () => {
   const bytes = encodeClusterView({ ...unknown, map, full: ['b'] })
   expect(() => decodeClusterView(Uint8Array.of(1, ...bytes.subarray(1)))).toThrow(/view version/)
-  expect(() => decodeClusterView(Uint8Array.of(...bytes.subarray(0, -3), 2, 0, 0))).toThrow(
-    /no node/
-  )
+  // The index in `full` precedes the moves, `waiting` and the version of each node.
+  expect(() => decodeClusterView(bytes.with(-3 - map.nodes.length, 2))).toThrow(/no node/)
 })
 
 test('the encoder refuses values that the decoder would reject', () => {

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../../../src/base/protocol/commands/command.ts'
 import type { Request } from '../../../../../src/base/protocol/links/request.ts'
-import type { ReplyContent } from '../../../../../src/core/replication/replies.ts'
+import { RETIRED, type ReplyContent } from '../../../../../src/core/replication/replies.ts'
 import type { StateLimits } from '../../../../../src/core/state/state-limits.ts'
 import type { SimulatedNode } from '../../../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
@@ -96,8 +96,9 @@ test.each(STEPS)('rejects $type from a client', (operation) => {
   })
 })
 
-test.each(STEPS)('admits $type from a node', (operation) => {
-  expect(answerTo(operation, 'a node')).toBeUndefined()
+test.each(STEPS)('admits $type from a node, unless it is retired', (operation) => {
+  const isRetired = ['create', 'prepare', 'commit', 'decide'].includes(operation.type)
+  expect(answerTo(operation, 'a node')).toBe(isRetired ? RETIRED : undefined)
 })
 
 test('an old epoch is rejected only by a node without a replica of the group', () => {

@@ -177,7 +177,7 @@ test('restarts do not change the blocks, which have the events of watches', asyn
     }
     deepStrictEqual(restarting.blocks, steady.blocks)
     deepStrictEqual(
-      keyChanges(steady).map(({ type, stamp, previous, wasFlushed, ...event }) => event),
+      keyChanges(steady).map(({ type, stamp, previous, wasFlushed, origin, ...event }) => event),
       events
     )
   })
