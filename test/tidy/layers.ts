@@ -130,8 +130,7 @@ export const PURE_FILES: ReadonlySet<string> = new Set([
   ...['domain-tree', 'set-decomposition', 'set-dissolution', 'set-matching', 'set-planner'].map(
     (name) => `src/core/placement/sets/${name}.ts`
   ),
-  'src/client/routing/request-router.ts',
-  'src/core/two-phase-commit/version-6/coordinator.ts'
+  'src/client/routing/request-router.ts'
 ])
 
 /** The files that the package exports, runs as a process, or substitutes in the browser build. */

@@ -94,13 +94,7 @@ const PLANTED: readonly (readonly [string, Rule, string, string, string])[] = [
   ],
   ['sorted', pureFindings, 'src/base/protocol/x.ts', 'a.toSorted()', 'a.toSorted(byName)'],
   ['inexact', pureFindings, 'src/core/state/x.ts', 'Math.pow(2, 3)', 'Math.imul(2, 3)'],
-  [
-    'pure file',
-    pureFindings,
-    'src/core/two-phase-commit/version-6/coordinator.ts',
-    'await f()',
-    'f()'
-  ],
+  ['pure file', pureFindings, 'src/client/routing/request-router.ts', 'await f()', 'f()'],
   ['skip', testFindings, 'test/x.test.ts', 'describe.skip("a", f)', 'describe("a", f)'],
   ['mock', testFindings, 'test/x.test.ts', 'vi.fn()', 'vitest.fn()'],
   ['sleep', testFindings, 'test/x.test.ts', 'await sleep(1)', 'sim.runUntil(1)'],
