@@ -40,7 +40,8 @@ async function storeOf(listener: RequestListener, settings?: object) {
 test.each([
   '520 Unknown\r\nContent-Length: 0\r\n\r\n',
   '503 Busy\r\nContent-Length: 4\r\n\r\nbusy, come back later',
-  '200 OK\r\nTransfer-Encoding: chunked\r\n\r\nno chunk\r\n'
+  '200 OK\r\nTransfer-Encoding: chunked\r\n\r\nno chunk\r\n',
+  '101 Switching\r\nConnection: upgrade\r\nUpgrade: other\r\n\r\n'
 ])('a request is repeated after the reply %j', async (reply) => {
   let requests = 0
   const store = await storeOf(({ socket }, response) =>

@@ -1,11 +1,15 @@
+import { exec } from 'node:child_process'
 import { env } from 'node:process'
 import { fromIni } from '@aws-sdk/credential-provider-ini'
 import { defaultProvider } from '@aws-sdk/credential-provider-node'
+import { externalDataInterceptor } from '@smithy/core/config'
+import type { HttpHandler } from '@smithy/core/protocols'
 import type { TimeDeps } from '../../../base/platform/clock.ts'
 import { InvalidOptions } from '../../../node/options.ts'
 import type { AwsSettings } from './aws-settings.ts'
 
 type Provider = ReturnType<typeof fromIni>
+export type RequestHandler = Pick<HttpHandler, 'handle'>
 
 export interface Credentials {
   readonly provider: Provider
@@ -15,15 +19,20 @@ export interface Credentials {
 
 /** The SDK keeps keys that have no expiry forever, although their file may be rewritten. */
 const RELOAD_MS = 60_000
-/** The SDK waits for a credential process forever. */
+/** The SDK waits forever for a credential process, and for a reply that stalls. */
 const LOAD_MS_MAX = 60_000
 
-/** Throws InvalidOptions. */
-export function credentialsOf(settings: AwsSettings, { clock, timers }: TimeDeps): Credentials {
-  let source = sourceOf(settings)
+/** Roles and SSO send their requests through `requestHandler`. Throws InvalidOptions. */
+export function credentialsOf(
+  settings: AwsSettings,
+  { clock, timers }: TimeDeps,
+  requestHandler: RequestHandler
+): Credentials {
+  superviseProcesses(timers)
+  let source = sourceOf(settings, requestHandler)
   let reloadAt = clock.monotonic() + RELOAD_MS
   const forget = (): void => {
-    source = sourceOf(settings)
+    source = sourceOf(settings, requestHandler)
     reloadAt = clock.monotonic() + RELOAD_MS
   }
   const provider: Provider = async (caller) => {
@@ -41,7 +50,21 @@ export function credentialsOf(settings: AwsSettings, { clock, timers }: TimeDeps
   return { provider: Object.assign(provider, { memoized: true }), forget }
 }
 
-function sourceOf({ profile, hasCredentialProcess }: AwsSettings): Provider {
+/** The SDK would never end a credential process, and would quote its command, secrets included. */
+function superviseProcesses(timers: TimeDeps['timers']): void {
+  const run = (command: string, _: object, done: (error: unknown, output: object) => void) => {
+    const late = new AbortController()
+    const cancel = timers.after(LOAD_MS_MAX, () => late.abort())
+    exec(command, { signal: late.signal, killSignal: 'SIGKILL' }, (error, stdout, stderr) => {
+      cancel()
+      const reason = stderr.trim() || `status ${error?.signal ?? error?.code}`
+      done(error && new Error(`the credential_process failed: ${reason}`), { stdout })
+    })
+  }
+  externalDataInterceptor.interceptToken('exec', run)
+}
+
+function sourceOf(settings: AwsSettings, requestHandler: RequestHandler): Provider {
   const accessKeyId = env.AWS_ACCESS_KEY_ID?.trim()
   const secretAccessKey = env.AWS_SECRET_ACCESS_KEY?.trim()
   const sessionToken = env.AWS_SESSION_TOKEN?.trim()
@@ -50,6 +73,7 @@ function sourceOf({ profile, hasCredentialProcess }: AwsSettings): Provider {
     return async () => ({ accessKeyId, secretAccessKey, ...(sessionToken && { sessionToken }) })
   if (accessKeyId || secretAccessKey)
     throw new InvalidOptions('set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither')
+  const init = { profile: settings.profile, ignoreCache: true, clientConfig: { requestHandler } }
   // It would also hide the error of a credential process, and go on to the instance's role.
-  return (hasCredentialProcess ? fromIni : defaultProvider)({ profile, ignoreCache: true })
+  return (settings.hasCredentialProcess ? fromIni : defaultProvider)(init)
 }

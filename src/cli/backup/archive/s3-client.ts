@@ -1,14 +1,14 @@
-import { Agent as HttpAgent } from 'node:http'
-import { Agent as HttpsAgent } from 'node:https'
+import { request as http, type IncomingMessage } from 'node:http'
+import { request as https } from 'node:https'
 import { Readable } from 'node:stream'
 import { S3 } from '@aws-sdk/client-s3'
-import { NodeHttpHandler } from '@smithy/node-http-handler'
+import { buildQueryString, type HttpResponse } from '@smithy/core/protocols'
 import { errorCode, errorMessage } from '../../../base/platform/errors.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { failure } from '../../../base/protocol/errors.ts'
 import { transferMsMax } from '../../../base/protocol/limits.ts'
 import { StoreError } from '../../../layers/archive/store.ts'
-import { type Credentials, credentialsOf } from './aws-credentials.ts'
+import { type Credentials, credentialsOf, type RequestHandler } from './aws-credentials.ts'
 import type { AwsSettings } from './aws-settings.ts'
 
 /** What the SDK adds to an error. Only a reply has a status. */
@@ -40,11 +40,13 @@ export class S3Client {
   /** Throws InvalidOptions. */
   constructor(settings: AwsSettings) {
     this.#settings = settings
-    this.#credentials = credentialsOf(settings, { clock: realClock, timers: realTimers })
+    const requestHandler = bufferingHandler(settings.ca)
+    const time = { clock: realClock, timers: realTimers }
+    this.#credentials = credentialsOf(settings, time, requestHandler)
     this.#sdk = new S3({
       ...settings.client,
       credentials: this.#credentials.provider,
-      requestHandler: bufferingHandler(settings.ca),
+      requestHandler,
       // Many servers other than AWS lack these three.
       requestChecksumCalculation: 'WHEN_REQUIRED',
       responseChecksumValidation: 'WHEN_REQUIRED',
@@ -97,25 +99,29 @@ function markIfTemporary(error: SdkError): never {
   throw isTemporary ? temporary(error) : error
 }
 
-/** Reads each reply to its end, because the SDK does not repeat a download that breaks off. */
-function bufferingHandler(ca: string | undefined): Pick<NodeHttpHandler, 'handle'> {
-  const httpAgent = new HttpAgent({ keepAlive: true })
-  const httpsAgent = new HttpsAgent({ keepAlive: true, ca })
-  const exchange: NodeHttpHandler['handle'] = async (request, options) => {
+/** The SDK's handler repeats no download that breaks off, and hangs after a status 101. */
+function bufferingHandler(ca: string | undefined): RequestHandler {
+  const exchange: RequestHandler['handle'] = async (request, { abortSignal } = {}) => {
+    const { protocol, hostname, port, method, headers, body } = request
+    const path = [request.path, buildQueryString(request.query)].filter(Boolean).join('?')
     // Buffers on the way take a body at once, so a slow link looks like a silent server.
-    const socketTimeout = SILENCE_MS_MAX + transferMsMax(request.body?.length ?? 0)
-    const timeouts = { connectionTimeout: SILENCE_MS_MAX, socketTimeout }
-    const handler = new NodeHttpHandler({ httpAgent, httpsAgent, ...timeouts })
-    const { response } = await handler.handle(request, options)
+    const timeout = SILENCE_MS_MAX + transferMsMax(body?.length ?? 0)
+    const options = { port, method, path, headers, ca, timeout, signal: abortSignal as AbortSignal }
+    const reply = await new Promise<IncomingMessage>((resolve, reject) => {
+      const sent = (protocol === 'https:' ? https : http)(`${protocol}//${hostname}`, options)
+      sent.on('timeout', () => sent.destroy(new Error('the server has stopped answering')))
+      sent.on('close', () => reject(new Error('the server sent no reply')))
+      sent.on('response', resolve).on('error', reject).end(body)
+    })
     const chunks: Buffer[] = []
     let size = 0
-    for await (const chunk of response.body as AsyncIterable<Buffer>) {
+    for await (const chunk of reply as AsyncIterable<Buffer>) {
       size += chunk.length
       if (size > REPLY_BYTES_MAX) throw new Error(`the reply exceeds ${REPLY_BYTES_MAX} bytes`)
       chunks.push(chunk)
     }
-    response.body = Readable.from(chunks)
-    return { response }
+    const head = { statusCode: reply.statusCode, headers: reply.headers } as HttpResponse
+    return { response: { ...head, body: Readable.from(chunks) } }
   }
   return {
     handle: (...args) => exchange(...args).catch((e: Error) => Promise.reject(temporary(e)))

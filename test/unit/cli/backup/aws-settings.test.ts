@@ -1,3 +1,6 @@
+import { hash } from 'node:crypto'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { expect, test } from 'vitest'
 import { realClock, realTimers } from '../../../../src/base/platform/system.ts'
 import { credentialsOf } from '../../../../src/cli/backup/archive/aws-credentials.ts'
@@ -25,9 +28,9 @@ services = absent
 [profile process]
 credential_process = echo '{"Version":1,${PROCESS_KEYS}}'
 [profile failing]
-credential_process = sh -c "echo the vault is sealed >&2 && false"
+credential_process = sh -c "echo the vault is sealed >&2 && false" --password=hunter2
 [profile hanging]
-credential_process = sleep 1
+credential_process = echo $$ > "$PID_FILE" && exec sleep 20
 `
 const keysFile = (id: string): string =>
   `[default]\r\naws_access_key_id=${id}\r\naws_secret_access_key = ]#=\r\naws_session_token=c`
@@ -42,8 +45,10 @@ function useSettings(variables: Record<string, string> = {}) {
 let nowMs = 0
 const clock = { ...realClock, monotonic: () => nowMs }
 
+const handle = () => Promise.reject(new Error('the handler was called'))
+
 const openProvider = async (timers = realTimers) =>
-  credentialsOf(await readAwsSettings(), { clock, timers }).provider
+  credentialsOf(await readAwsSettings(), { clock, timers }, { handle }).provider
 
 const LOCAL = { AWS_PROFILE: 'local' }
 
@@ -115,13 +120,45 @@ test.each([
   }
 )
 
-test('the error of a credential process is reported', async () => {
+test('the error of a credential process is reported without its command', async () => {
   useSettings({ AWS_PROFILE: 'failing' })
-  await expect((await openProvider())()).rejects.toThrow(/\nthe vault is sealed/)
+  await expect((await openProvider())()).rejects.toThrow(
+    /^the credential_process failed: the vault is sealed$/
+  )
 })
 
-test('a credential process has a minute', async () => {
-  useSettings({ AWS_PROFILE: 'hanging' })
-  const load = await openProvider({ ...realTimers, after: (_, run) => realTimers.after(0, run) })
-  await expect(load()).rejects.toThrow('no AWS credentials have arrived within 60 s')
+function isRunning(pid: number): boolean {
+  try {
+    return process.kill(pid, 0)
+  } catch {
+    return false
+  }
+}
+
+test('a credential process is ended after a minute', async () => {
+  const pidFile = useSettings({ AWS_PROFILE: 'hanging' })('pid', '')
+  process.env.PID_FILE = pidFile
+  const pid = () => Number(readFileSync(pidFile, 'utf8'))
+  const minute = Promise.withResolvers<void>()
+  const after: typeof realTimers.after = (_, run) => {
+    void minute.promise.then(run)
+    return () => {}
+  }
+  const loading = (await openProvider({ ...realTimers, after }))()
+  await expect.poll(pid, { timeout: 30_000 }).toBeGreaterThan(0)
+  minute.resolve()
+  await expect(loading).rejects.toThrow('no AWS credentials have arrived within 60 s')
+  await expect.poll(() => isRunning(pid()), { timeout: 10_000 }).toBe(false)
+})
+
+test('SSO sends its requests through the handler that has the time limits', async () => {
+  const write = useAwsEnvironment({ AWS_ENDPOINT_URL: 'http://127.0.0.1:1', AWS_MAX_ATTEMPTS: '1' })
+  const account = 'sso_region = eu-west-1\nsso_account_id = 1\nsso_role_name = backup'
+  const home = dirname(write('config', `[default]\nsso_start_url = start\n${account}`))
+  const cache = join(home, '.aws/sso/cache')
+  mkdirSync(cache, { recursive: true })
+  const token = { accessToken: 'token', expiresAt: '2999-01-01T00:00:00Z' }
+  writeFileSync(join(cache, `${hash('sha1', 'start')}.json`), JSON.stringify(token))
+  process.env.HOME = home
+  await expect((await openProvider())()).rejects.toThrow('the handler was called')
 })
