@@ -19,7 +19,7 @@ import { unverifiedClaims } from './visitor-token.ts'
  *    that the node owns this id, so a copied signature is useless to anyone else.
  * 2. The client sends its token, but only if the public key in the token verifies a signature.
  * 3. The node sends LOGIN_ACCEPTED or LOGIN_REFUSED. The reason for a refusal may come first, in a
- *    frame of its own, because clients up to 0.3.0 ignore all but these two.
+ *    frame of its own.
  */
 export const LOGIN_ACCEPTED = Uint8Array.of(1)
 export const LOGIN_REFUSED = Uint8Array.of(0)

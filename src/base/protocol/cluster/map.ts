@@ -229,7 +229,7 @@ const NAME = checked(
 )
 const NAMES = list(NODES_MAX, NAME)
 
-/** The machine follows a NUL in the zone text, so that clients of version 1 can read the record. */
+/** The machine follows a NUL in the zone text. */
 const ZONE_AND_MACHINE = converted(
   limitedText(NAME_BYTES_MAX),
   (both): Pick<NodeRecord, 'zone' | 'machine'> => {

@@ -47,7 +47,7 @@ export function encodeEnvelope(route: Route, frame: Parts): Parts | undefined {
 
 /**
  * An envelope in which a relay says that frames of `from` may be waiting behind other data. No
- * process has its boot nonce, so nodes of version 3 ignore it.
+ * process has its boot nonce.
  */
 export function encodeDelayNotice(from: NodeId, to: NodeId): Parts {
   return ENVELOPE.encode({ from, to, bootNonce: NOTICE_NONCE }, encodeFrame([FRAME.envelope]))

@@ -129,7 +129,7 @@ export interface Request {
   readonly principal: string
   /** A trace id that appears in the logs of all nodes; may be empty. */
   readonly trace: string
-  /** The highest stamp that the sender knows. It needs cluster version 4. */
+  /** The highest stamp that the sender knows. */
   readonly stamp?: Stamp | undefined
   readonly body: Uint8Array
 }

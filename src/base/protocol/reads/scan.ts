@@ -60,7 +60,6 @@ export interface ScanEntry extends ReadRecord {
 }
 
 const EXPIRES = 1
-/** Sent only to receivers with protocol version 2 or later. */
 const HAS_ATTRIBUTES = 2
 const LEASED = 4
 

@@ -22,14 +22,14 @@ export interface HistoryQuery {
   /** Omits the changes up to this stamp. Unless it is 0, the position 0 means "start there". */
   readonly since: Stamp
   readonly previous: boolean
-  /** Asks for ChangeDetails. It needs cluster version 5. */
+  /** Asks for ChangeDetails. */
   readonly details?: boolean | undefined
-  /** Asks for ChangeDetails and empty values. It excludes `previous`, and needs version 6. */
+  /** Asks for ChangeDetails and empty values. It excludes `previous`. */
   readonly keysOnly?: boolean | undefined
   /**
    * Asks for the stored bytes, whatever the span. Positions are then offsets in the history. Each
    * change is a piece of a block: it ends at its `position`, and its `revision` is its offset in
-   * the block. A page ends where a block ends so far. It needs an admin and cluster version 5.
+   * the block. A page ends where a block ends so far. It needs an admin.
    */
   readonly blocks?: boolean
   /** Unless it is 0, the poll ends once all its groups are closed up to this stamp. */
@@ -43,7 +43,7 @@ export interface WatchQuery {
   /** How long the node may wait for a change before it responds (long polling). */
   readonly holdMs: number
   readonly positions: readonly GroupPosition[]
-  /** Asks for the stamps of the changes. It needs cluster version 4. */
+  /** Asks for the stamps of the changes. */
   readonly stamps?: boolean
   /** Requires `stamps`. */
   readonly history?: HistoryQuery | undefined
@@ -141,14 +141,12 @@ export const WATCH_GROUPS_MAX = 8_192
 const DELETED = 0
 const EXPIRED = 1
 const PUT = 2
-/** Sent only to receivers with protocol version 2 or later. */
 const PUT_WITH_ATTRIBUTES = 3
 /** Flags in the kind of a change. Without NEW_STAMP, it has the stamp of the change before it. */
 const HAS_DETAILS = 0x08
 const NEW_STAMP = 0x10
 const HAS_PREVIOUS = 0x20
 const PREVIOUS_HAS_ATTRIBUTES = 0x40
-/** Sent only to receivers with protocol version 5 or later. */
 const PREVIOUS_LOST = 0x80
 const CHANGE_FLAGS =
   HAS_DETAILS | NEW_STAMP | HAS_PREVIOUS | PREVIOUS_HAS_ATTRIBUTES | PREVIOUS_LOST
