@@ -92,7 +92,7 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
       writes: [{ ...own, key: tagged }]
     },
     { kind: 'await-jobs', prefix: tagged, countMax: 1 },
-    ...[false, true].flatMap((isInternal) => lockCalls(key, isInternal, transact))
+    ...lockCalls(key, false, transact)
   ]
 }
 
@@ -127,6 +127,7 @@ test.each(['direct', 'forwarded'])('a user reaches only their own prefix: %s', (
   for (const prefix of ['bob/', 'ada', ''])
     expect(codesOf(callsBelow(prefix, node))).toEqual(['forbidden'])
   const privileged: CallOperation[] = [
+    ...lockCalls(utf8('ada/k'), true, { kind: 'transact', checks: [], writes: [] }),
     { kind: 'prospect' },
     { kind: 'sizes', node: 'node1' },
     { kind: 'usage', node },

@@ -99,8 +99,8 @@ test('a transaction gets keys that another client keeps writing', async () => {
   })
 })
 
-test.each([6, 7])('the largest transaction needs one attempt in version %i', async (version) => {
-  const cluster = start({ version })
+test('the largest transaction needs one attempt', async () => {
+  const cluster = start({})
   // As if other traffic took half of each link.
   shapeNodes(cluster, link(600, 5))
   const leaderChanges = countLeaderChanges(cluster)

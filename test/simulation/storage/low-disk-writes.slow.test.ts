@@ -245,18 +245,15 @@ test.each([
   expect(redis.pipeline([...replies.keys()])).toEqual([...replies.values()])
 })
 
-test.each([6, 7])(
-  'two followers that are nearly full commit deletes at version %i',
-  async (version) => {
-    await runProgram('short followers', { nodes: 3, partitions: 1, version }, async (program) => {
-      const { clients, cluster, runtime } = program
-      await clients[0].put('key', 1)
-      const followers = cluster.nodes.filter(({ server }) => !server?.nodeReplicas.get(1)?.isLeader)
-      for (const node of followers) setFreeBytes(node, 1.15 * NODE_LIMITS.diskFullBytes)
-      await runtime.sleep(3_000)
-      expect(followers.map(({ server }) => server?.diskMonitor.level)).toEqual(['low', 'low'])
-      await clients[0].delete('key')
-      expect(await clients[0].get('key')).toBeUndefined()
-    })
-  }
-)
+test('two followers that are nearly full commit deletes', async () => {
+  await runProgram('short followers', { nodes: 3, partitions: 1 }, async (program) => {
+    const { clients, cluster, runtime } = program
+    await clients[0].put('key', 1)
+    const followers = cluster.nodes.filter(({ server }) => !server?.nodeReplicas.get(1)?.isLeader)
+    for (const node of followers) setFreeBytes(node, 1.15 * NODE_LIMITS.diskFullBytes)
+    await runtime.sleep(3_000)
+    expect(followers.map(({ server }) => server?.diskMonitor.level)).toEqual(['low', 'low'])
+    await clients[0].delete('key')
+    expect(await clients[0].get('key')).toBeUndefined()
+  })
+})

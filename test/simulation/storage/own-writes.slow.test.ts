@@ -363,27 +363,24 @@ test('a needed follower takes no append that would fill its disk', async () => {
   })
 })
 
-test.each([6, 7])(
-  'a leader with room does not outrun two low followers at version %i',
-  async (version) => {
-    await runChecked('outrun', { ...SMALL, version, history: FULL_HISTORY }, async (program) => {
-      const { runtime } = program
-      await fill(program)
-      const small = followersOf(program)
-      for (const node of small) limitStore(node, 0.7 * LOW_BYTES)
-      await runtime.sleep(1_500)
-      // The entries are short, but the history gets two copies of each value.
-      const touches = KEYS.slice(0, 15).map((key) => program.clients[0].touch(key, ttl))
-      await Promise.any(touches)
-      await Promise.allSettled(touches)
-      await runtime.sleep(3_000)
-      for (const { store } of small) expect(freeBytesOf(store)).toBeGreaterThan(FULL_BYTES)
-      // A flush that does not fit would also leave the space free.
-      for (const { server } of small)
-        expect(server?.services.flusher.unflushedBytes).toBeLessThan(VALUE_BYTES)
-    })
-  }
-)
+test('a leader with room does not outrun two low followers', async () => {
+  await runChecked('outrun', { ...SMALL, history: FULL_HISTORY }, async (program) => {
+    const { runtime } = program
+    await fill(program)
+    const small = followersOf(program)
+    for (const node of small) limitStore(node, 0.7 * LOW_BYTES)
+    await runtime.sleep(1_500)
+    // The entries are short, but the history gets two copies of each value.
+    const touches = KEYS.slice(0, 15).map((key) => program.clients[0].touch(key, ttl))
+    await Promise.any(touches)
+    await Promise.allSettled(touches)
+    await runtime.sleep(3_000)
+    for (const { store } of small) expect(freeBytesOf(store)).toBeGreaterThan(FULL_BYTES)
+    // A flush that does not fit would also leave the space free.
+    for (const { server } of small)
+      expect(server?.services.flusher.unflushedBytes).toBeLessThan(VALUE_BYTES)
+  })
+})
 
 test('a full follower takes deletes while the other has discarded its state', async () => {
   await runChecked('discarded', { ...SMALL, limits: SMALL_LOG_LIMITS }, async (program) => {
