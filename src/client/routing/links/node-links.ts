@@ -62,6 +62,8 @@ class ClientStamps implements StampCarrier {
   }
 }
 
+const SILENT = localRejection('not_leader', 'the node does not answer', 0)
+
 /** The wire side of the router: checks handshakes, encodes requests and decodes replies. */
 export class NodeLinks {
   readonly #transport: RouterTransport
@@ -77,6 +79,8 @@ export class NodeLinks {
   readonly #silentSince = new Map<NodeId, number>()
   /** For each node with an incomplete frame, when its last part arrived. */
   readonly #receivingAt = new Map<NodeId, number>()
+  /** The silent links that are closed, until the transport reports them down. */
+  readonly #closing = new Set<NodeId>()
   readonly #joiners = new Map<NodeId, FragmentJoiner>()
   readonly #speeds = new LinkSpeeds()
   readonly #clock: Clock
@@ -111,6 +115,7 @@ export class NodeLinks {
       receiving: (node) => this.#onReceiving(node),
       down: (node) => {
         this.#receivingAt.delete(node)
+        this.#closing.delete(node)
         this.#joiners.delete(node)
         this.#silentSince.delete(node)
         this.#speeds.onLinkDown(node)
@@ -149,8 +154,9 @@ export class NodeLinks {
    * it.
    */
   #send(sent: SentRequest, request: Request, pages?: readonly SentRequest[]): boolean {
-    const rejection = this.#checkVersion(sent.link, request)
-    if (rejection === undefined && this.#write(sent, request)) return true
+    const tooNew = this.#checkVersion(sent.link, request)
+    if (tooNew === undefined && this.#write(sent, request)) return true
+    const rejection = tooNew ?? (this.#closing.has(sent.link) ? SILENT : undefined)
     for (const each of pages ?? [sent])
       this.#handlers.onUnsent(each, rejection && { ...rejection, id: each.id })
     return false
@@ -198,6 +204,7 @@ export class NodeLinks {
       if (checkedAt - since <= this.#speeds.silenceMsMax(node, checkedAt)) continue
       if (remaining === 0) {
         this.#speeds.onSilent(node, checkedAt)
+        this.#closing.add(node)
         this.#transport.close(node, 'silent')
       } else {
         const recheck = (): void => this.#recheck(checkedAt, remaining - 1)
