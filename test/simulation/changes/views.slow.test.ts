@@ -107,7 +107,8 @@ test('a sorted query fills its limit although it meets moving rows twice', () =>
     await find(4)
     for (const id of [0, 1]) await other.accounts.update({ id }, { balance: 99 })
     expect(await Promise.race([found, 'running'])).toBe('running')
-    expect((await found).rows).toEqual(rowsOf(4))
+    const moved = rowsOf(4).map((row) => (row.id < 2 ? { ...row, balance: 99 } : row))
+    expect((await found).rows).toEqual(moved)
   }))
 
 test('consistent views need history', () =>

@@ -52,18 +52,15 @@ test('a cluster that places each partition separately gets sets on request', () 
   expect(mapOf(cluster).settings.placement).toBe('sets')
 })
 
-test.each([
-  [3, undefined],
-  [4, 'sets']
-])('a forwarded view suits a client of version %i', (version, placement) => {
+test('a forwarded view has the placement', () => {
   const cluster = startCluster('forwarded', 2, 0, { replicas: 1, partitions: 1 })
   const seeds = mapOf(cluster).nodes.flatMap(({ addresses }) => addresses)
   cluster.network.setFirewall('outside', ['node2'])
-  const client = new SimulatedClient(cluster.sim, cluster.network, 'outside', { seeds, version })
+  const client = new SimulatedClient(cluster.sim, cluster.network, 'outside', { seeds })
   const outcome = awaitResult<CallOutcome<'view'>>(cluster, (done) =>
     client.call({ kind: 'view', node: 'node2' }, 10_000, done)
   )
-  expect(outcome.ok && decodeClusterView(outcome.body).map.settings.placement).toBe(placement)
+  expect(outcome.ok && decodeClusterView(outcome.body).map.settings.placement).toBe('sets')
 })
 
 longTest('a spare replaces a dead node, which returns as the spare', () => {

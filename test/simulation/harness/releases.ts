@@ -24,7 +24,7 @@ export const latest = await withReleasedSource(
   async (module): Promise<Released> => {
     const { NodeServer: Node } = await import(module('core/server/node.ts'))
     const { RequestRouter: Driver } = await import(module('client/routing/request-router.ts'))
-    await (await import(module('base/protocol/keys/partitioning.ts'))).loadHash()
+    await (await import(module('base/protocol/partitioning.ts'))).loadHash()
     return { version: LATEST_RELEASE, Node, Driver }
   }
 )
