@@ -238,7 +238,7 @@ test(
       expect(again.code).toBe(0)
       expect(JSON.parse(again.stdout.toString())).toMatchObject({ recovered: true })
       const names = readdirSync(copy).sort()
-      expect(names).toEqual(['before-recovery-1', 'format', 'log', 'node.key', 'state'])
+      expect(names).toEqual([...readdirSync(original), 'before-recovery-1'].sort())
       rmSync(copy, { recursive: true })
     }
     expect(partialRecoveries).toBeGreaterThan(2)

@@ -453,7 +453,7 @@ test.each([1, 2])('recovery keeps transactions atomic with %i shared logs', (log
 test('recovery keeps complete transactions atomic and leaves no intents', () => {
   const resolved = { committed: 0, aborted: 0 }
   const hasBoth = (): boolean => resolved.committed > 0 && resolved.aborted > 0
-  for (let i = 0; i < 5 && (IS_LONG || !hasBoth()); i++) {
+  for (let i = 0; i < 20 && (!hasBoth() || (IS_LONG && i < 5)); i++) {
     const { recovery, faults } = runTrial(`pairs ${i}`)
     expect([i, ...faults]).toEqual([i])
     resolved.committed += recovery.transactions.committed
