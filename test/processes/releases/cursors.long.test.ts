@@ -31,7 +31,7 @@ async function startNode(sandbox: NodeSandbox, name: string) {
 }
 
 interface Node {
-  readonly seeds: string
+  readonly seeds: string | readonly string[]
 }
 
 async function cursorsOf({ seeds }: Node): Promise<Cursors> {
@@ -61,7 +61,7 @@ test('a cluster that version 4 has formed names itself by its whole id', async (
   unpack(fixtureOf(4, 'cluster.tar.zst'), sandbox.directory)
   const cluster = sandbox.cluster(CLUSTER)
   await cluster.restartExited()
-  const node = { seeds: cluster.seeds.join() }
+  const node = { seeds: cluster.seeds }
   const cursors = await cursorsOf(node)
   // Its first digits are those of all clusters that were formed in the same minute.
   expect(cursors.moment).toMatch(/^m1-[0-9a-f]{32}-/)

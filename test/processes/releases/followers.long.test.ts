@@ -64,9 +64,9 @@ test.for(RELEASES)('a standby of version %i continues', LONG, async (version, { 
 test.for(RELEASES)('a copy of version %i continues', LONG, async (version, { skip }) => {
   const old = releasedBuild(version) ?? skip()
   const [source, target] = await startSites(old)
+  const line = `copy --once --json --prefix out/ --to ${target.seed} --to-prefix in/`
   const copyOneChange = async ({ program }: Build, value: number): Promise<void> => {
     await source.kv.put('out/changed', value)
-    const line = `copy --once --json --prefix out/ --to ${target.seed} --to-prefix in/`
     await source.start(line, { program }).exits()
     expect(await target.kv.getMany(['in/kept', 'in/changed'])).toEqual(['kept', value])
   }
@@ -77,9 +77,12 @@ test.for(RELEASES)('a copy of version %i continues', LONG, async (version, { ski
   await Promise.all([update(source), update(target)])
   await copyOneChange(CURRENT_BUILD, 1)
   await Promise.all([upgrade(source), upgrade(target)])
-  await copyOneChange(CURRENT_BUILD, 2)
-  await copyOneChange(old, 3)
+  await copyOneChange(old, 2)
   expect(await target.kv.get('in/own')).toBe(1)
+  // The current copier protects the copy, and then compares all keys once.
+  await copyOneChange(CURRENT_BUILD, 3)
+  expect(await target.kv.get('in/own')).toBeUndefined()
+  expect(await source.start(line, { program: old.program }).exits(2)).toContain('read-only copy')
 })
 
 test.for(RELEASES)('an archive of version %i continues', LONG, async (version, { skip }) => {
