@@ -32,6 +32,9 @@ const filesIn = (folders: readonly string[], length: Length): string[] =>
   folders.map((folder) => `test/${folder}/**/${FILES[length]}`)
 
 const COMMON: TestUserConfig = {
+  pool: 'forks',
+  // The default on two cores is one worker.
+  maxWorkers: 2,
   exclude: filesIn(EXCLUSIVE, 'long'),
   // Files share a process, because loading the modules takes longer than most tests.
   isolate: false,
@@ -88,8 +91,6 @@ const projects = [
 
 export default defineConfig({
   test: {
-    pool: 'forks',
-    maxWorkers: 2,
     reporters: ['default', countsReporter],
     projects: projects.map((test) => ({ extends: false, test }))
   }
