@@ -9,6 +9,7 @@ import { expect, test } from 'vitest'
 import type { Sample } from '../../../bench/compare/measure.ts'
 import { comparisonTable } from '../../../bench/compare/report.ts'
 import type { Results as FaultResults } from '../../../bench/faults/results.ts'
+import { pairsTable } from '../../../bench/interference/report.ts'
 import { sales } from '../../../bench/load/busy-keys.ts'
 import { isTransaction } from '../../../bench/load/job.ts'
 import type { Results } from '../../../bench/load/results.ts'
@@ -24,6 +25,7 @@ const RUN = fileURLToPath(new URL('../../../bench/load/run.ts', import.meta.url)
 const FAULTS = fileURLToPath(new URL('../../../bench/faults/run.ts', import.meta.url))
 const COMPARE = fileURLToPath(new URL('../../../bench/compare/run.ts', import.meta.url))
 const HISTORY = fileURLToPath(new URL('../../../bench/history/run.ts', import.meta.url))
+const INTERFERENCE = fileURLToPath(new URL('../../../bench/interference/run.ts', import.meta.url))
 const LOAD_TEST = fileURLToPath(new URL('../../../bench/load-test/run.ts', import.meta.url))
 const PEERS = fileURLToPath(new URL('../../../bench/peers/run.ts', import.meta.url))
 const STANDBY = fileURLToPath(new URL('../../../bench/standby/run.ts', import.meta.url))
@@ -199,6 +201,30 @@ test('the compare-and-swap loop of etcd loses no increment, and counts its attem
   expect((await Promise.all(keys.map(client.get))).join('')).toBe('8xxxxxxxx')
   const { started = 0, aborted = 0 } = client.transactions?.attempts ?? {}
   expect([started - aborted, aborted > 0]).toEqual([8, true])
+})
+
+test('a pair is marked if it keeps less than half of what its added work explains', () => {
+  const fixed = { round: 1, failed: [] }
+  const table = pairsTable([
+    { ...fixed, main: 'put', beside: undefined, perSecond: 1_000 },
+    { ...fixed, main: 'large', beside: undefined, perSecond: 25 },
+    { ...fixed, main: 'lock', beside: undefined, perSecond: 500 },
+    { ...fixed, main: 'put', beside: 'large', perSecond: 200 },
+    { ...fixed, main: 'put', beside: 'lock', perSecond: 400 }
+  ])
+  expect(table.split('\n').slice(2)).toEqual([
+    '| put | large | 1,000 | 200 | 5.00 | 5.00 | 1.00 |',
+    '| put | lock | 1,000 | 400 | 2.50 | 1.20 | **0.48** collapses |'
+  ])
+})
+
+test('the interference benchmark measures the chosen pairs', async () => {
+  const small = '--nodes 3 --quick --seconds 0.3 --warm-seconds 0.1 --keys 200 --partitions 4'
+  const { child, output } = start(INTERFERENCE, `${small} --in-flight 4 --loads put`.split(' '))
+  const [code] = await once(child, 'close')
+  expect(code, output()).toBe(0)
+  const added = output().match(/(?<=^\| put \| )\w+(?= \| [1-9])/gm)
+  expect(added).toEqual(['batch', 'refused', 'callback', 'scan', 'lock', 'large'])
 })
 
 test('the history benchmark measures each of its parts', async () => {
