@@ -1,6 +1,6 @@
 import { createInterface } from 'node:readline'
 import { Readable } from 'node:stream'
-import { Ajv2020 } from 'ajv/dist/2020.js'
+import { Compile } from 'typebox/schema'
 import { beforeEach, expect, onTestFinished, test } from 'vitest'
 import type { KeyHistory } from '../../../src/base/protocol/inspection/api.ts'
 import { KEY_HISTORY } from '../../../src/base/protocol/inspection/browsing.ts'
@@ -135,7 +135,7 @@ test('the history of a key is listed in pages', async () => {
   expect(first.versions).toMatchObject([{ type: 'delete', time }, { value: '', time }, counter])
   const last = await call<KeyHistory>(`GET /v1/history/ada/paged?before=${first.next}`)
   expect(last).toEqual({ versions: [{ ...first.versions[2], time }], oldest: time })
-  expect(new Ajv2020().validate(KEY_HISTORY, first)).toBe(true)
+  expect(Compile(KEY_HISTORY).Check(first)).toBe(true)
 })
 
 test('feeds and searches wait for an exhausted output budget, and return it', async () => {
