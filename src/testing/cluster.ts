@@ -236,6 +236,7 @@ export function openClient(
       })
     },
     mergeableGroups: (query) => router.mergeableGroups(query),
+    window: router.window,
     clock: process.clock,
     timers: scheduler.timersOf(process),
     random: process.random,

@@ -29,7 +29,7 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['transactions'],
     ['browser']
   ],
-  'client/routing': [['calls'], ['leader-cache.ts'], ['links']],
+  'client/routing': [['calls'], ['leader-cache.ts'], ['links', 'window']],
   core: [
     ['auth', 'raft'],
     ['state'],

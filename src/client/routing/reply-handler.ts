@@ -3,7 +3,7 @@ import { Malformed } from '../../base/protocol/bytes.ts'
 import { failure, isDenial } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
 import { rejectionReasonOf } from '../../base/protocol/links/rejection-reason.ts'
-import type { Reply } from '../../base/protocol/links/request.ts'
+import type { Reply, RequestKind } from '../../base/protocol/links/request.ts'
 import { mergeExpiries } from '../../base/protocol/reads/read.ts'
 import {
   type Call,
@@ -28,6 +28,9 @@ import type { ReplicaSelector } from './replica-selection.ts'
 
 /** The retry delay is short, because queues drain quickly. */
 const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)
+
+/** The time of other requests, such as scans and long polls, says little about queueing. */
+const MEASURED: ReadonlySet<RequestKind> = new Set(['get', 'get-many', 'mutate'])
 
 interface ReplyContext {
   readonly call: Call
@@ -77,6 +80,7 @@ export class ReplyHandler {
     if (reply.code === 'overloaded') deadlines.refusalMs = now - sent.sentAt
     if (reply.outcome === 'ok' && isMutation(call))
       deadlines.onWritten(call, sent.sentAt, now, this.#dispatcher.calls.size)
+    if (MEASURED.has(call.rule.request)) this.#informWindow(call, node, reply, now)
     this.#selector.followers.onReply(call, sent, reply, now)
     const isOfFollower = sent === call.followerCopy
     const context = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }
@@ -90,6 +94,13 @@ export class ReplyHandler {
     // A former leader rejects thousands of waits at once. Each must not revisit all earlier ones.
     if (call.operation.kind !== 'await-grant' || route.leader !== leader)
       this.#dispatcher.sendWaiting(route, now)
+  }
+
+  #informWindow(call: Call, node: NodeId, reply: Reply, now: number): void {
+    const { window } = this.#deps
+    if (reply.outcome === 'ok') window.onReply(call, node, now)
+    else if (reply.code === 'overloaded')
+      window.onRefusal(call, rejectionReasonOf(reply) === 'node-overloaded')
   }
 
   /** A follower's rejection of a strong read says nothing about the leader. */

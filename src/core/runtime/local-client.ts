@@ -221,13 +221,14 @@ export function createLocalContext(
     view(): ClusterView | undefined
   }
 ): CallContext {
-  const { clock, timers, random } = server().localClient
+  const { clock, timers, random, window } = server().localClient
   return createCallContext({
     call: (operation, options, done) => server().call(operation, options, done),
     mergeableGroups: (query) => server().localClient.mergeableGroups(query),
     clock,
     timers,
     random,
+    window,
     get view() {
       return server().view()
     },

@@ -24,6 +24,7 @@ import {
   raw,
   read
 } from './call-rules.ts'
+import { costOfCall } from './cost.ts'
 import { INTERNAL_CALLS } from './internal-calls.ts'
 import { bulkBytesOf } from './lanes.ts'
 import {
@@ -148,6 +149,7 @@ export function newCall(
     queues: options.queues ?? false,
     lane: options.lane ?? 'plain',
     bulkBytes: bulkBytesOf(operation, options.lane),
+    cost: costOfCall(operation),
     keepsWaiting: options.keepsWaiting,
     waiter: options.waiter,
     isOverdue: false,

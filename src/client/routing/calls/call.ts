@@ -70,6 +70,7 @@ export interface Call extends TimerEntry {
   readonly lane: Lane
   /** See `bulkBytesOf`. */
   readonly bulkBytes: number
+  readonly cost: number
   readonly keepsWaiting: ((isLeaderBusy: boolean) => boolean) | undefined
   readonly waiter: OutcomeWaiter | undefined
   /** Whether it continues beyond its timeout, for `waiter`. */

@@ -61,10 +61,11 @@ export class WriteBarrier {
     this.#base = base
     this.#options = options
     this.#id = hex(base.random.bytes(16))
-    const { clock, timers, random, merging } = base
+    const { clock, timers, random, merging, window } = base
     this.context = createCallContext({
       clock,
       timers,
+      window,
       call: this.#call,
       // Clients on the same stream would choose the same ids, such as those of file chunks.
       random: random.fork(this.#id),

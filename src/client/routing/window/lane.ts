@@ -1,0 +1,99 @@
+import { weightOf } from '../calls/cost.ts'
+import { reserveMsOf, type WaitingCall } from './waiting-call.ts'
+import { WindowSize } from './window-size.ts'
+
+/** While the newest calls go first, the oldest gets one turn in this many, so that none starves. */
+const OLDEST_EVERY = 4
+/** A generation lasts this many of the shortest rounds, unless replies are prompt. */
+const GENERATION_ROUNDS = 5
+
+/**
+ * The running and the queued calls of one class of cost.
+ *
+ * A running call takes room only for its own *generation* and the next, and each round of prompt
+ * replies ends a generation. A call that lasts longer waits for something else than the cluster's
+ * capacity: a lost partition, a lock, or its own callback, which may even await a queued call.
+ */
+export class Lane {
+  readonly size: WindowSize
+  readonly #generationMsMax: number
+  #generation = 0
+  #generationAt = 0
+  /** The weights of the running calls of this generation, and of the previous one. */
+  #current = 0
+  #previous = 0
+  #wasFull = false
+  #needsProbe = false
+  #turns = 0
+  #oldest: WaitingCall | undefined
+  #newest: WaitingCall | undefined
+
+  constructor(roundMsMin: number) {
+    this.size = new WindowSize(roundMsMin)
+    this.#generationMsMax = GENERATION_ROUNDS * roundMsMin
+  }
+
+  get hasRoom(): boolean {
+    return this.#current + this.#previous < this.size.value
+  }
+
+  get hasQueue(): boolean {
+    return this.#oldest !== undefined
+  }
+
+  advance(now: number): void {
+    const replies = this.size.endRound(now, this.#wasFull)
+    if (replies === undefined) return
+    this.#wasFull = this.hasQueue
+    this.#needsProbe = replies === 'silent' && this.hasQueue
+    if (replies !== 'prompt' && now - this.#generationAt < this.#generationMsMax) return
+    this.#generation++
+    this.#generationAt = now
+    this.#previous = this.#current
+    this.#current = 0
+  }
+
+  onStart(call: WaitingCall): void {
+    call.generation = this.#generation
+    this.#current += weightOf(call.cost)
+    this.#wasFull ||= !this.hasRoom
+  }
+
+  onEnd({ generation, cost }: WaitingCall): void {
+    if (generation === this.#generation) this.#current -= weightOf(cost)
+    else if (generation === this.#generation - 1) this.#previous -= weightOf(cost)
+  }
+
+  enqueue(call: WaitingCall): void {
+    call.older = this.#newest
+    if (call.older === undefined) this.#oldest = call
+    else call.older.newer = call
+    this.#newest = call
+  }
+
+  dequeue(call: WaitingCall): void {
+    const { older, newer } = call
+    if (older === undefined) this.#oldest = newer
+    else older.newer = newer
+    if (newer === undefined) this.#newest = older
+    else newer.older = older
+    call.older = call.newer = undefined
+  }
+
+  /** The call that may start now. */
+  next(now: number): WaitingCall | undefined {
+    // If the running calls hang, one more finds out whether other partitions answer.
+    if (this.#needsProbe && !this.hasRoom) {
+      this.#needsProbe = false
+      return this.#newest
+    }
+    const oldest = this.#oldest
+    if (oldest === undefined || !this.hasRoom) return undefined
+    const waitedMs = now - oldest.calledAt
+    const reserveMs = reserveMsOf(oldest)
+    if (waitedMs < reserveMs) return oldest
+    const { hasFixedDeadline, timeoutMs } = oldest.limits
+    const hasTime = !hasFixedDeadline || timeoutMs - waitedMs >= reserveMs
+    return hasTime && ++this.#turns % OLDEST_EVERY === 0 ? oldest : this.#newest
+  }
+}

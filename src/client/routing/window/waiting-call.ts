@@ -1,0 +1,48 @@
+import type { Failure } from '../../../base/protocol/errors.ts'
+import type { TimerEntry } from '../calls/timer-queue.ts'
+
+export interface CallLimits {
+  readonly timeoutMs: number
+  /** Otherwise the timeout does not run while the call waits at a cluster that answers. */
+  readonly hasFixedDeadline?: boolean
+  /** Otherwise the call fails at once if the window is full. */
+  readonly queues?: boolean
+}
+
+/** The window calls one of these, once, unless the call leaves first. */
+export interface Starter {
+  /** `timeoutMs` is the time that is left. */
+  start(timeoutMs: number): void
+  fail(failure: Failure): void
+}
+
+/** All that the window keeps of a whole operation. Only the window writes its fields. */
+export class WaitingCall implements TimerEntry {
+  readonly limits: CallLimits
+  readonly cost: number
+  readonly starter: Starter
+  /** Its owner sets this if it waits for a write that got no answer. Its timeout then runs. */
+  isStalled = false
+  /** A call is `held` while it waits for something else than the window. */
+  state: 'new' | 'held' | 'queued' | 'running' | 'ended' = 'new'
+  calledAt = 0
+  /** See `Lane`. */
+  generation = 0
+  older: WaitingCall | undefined
+  newer: WaitingCall | undefined
+  at = 0
+  slot = -1
+
+  constructor(limits: CallLimits, cost: number, starter: Starter) {
+    this.limits = limits
+    this.cost = cost
+    this.starter = starter
+  }
+}
+
+/**
+ * A call that has waited starts only with this much time left. With less, it would likely waste
+ * the work of the nodes, and leave its outcome unknown.
+ */
+export const reserveMsOf = ({ limits }: WaitingCall): number =>
+  Math.min(limits.timeoutMs / 2, 2_000)

@@ -1,0 +1,206 @@
+import type { Cancel, Clock, TimeDeps, Timers } from '../../../base/platform/clock.ts'
+import { probe } from '../../../base/platform/code-probe.ts'
+import { CODES, type Failed, type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { Call } from '../calls/call.ts'
+import { LARGE_COST } from '../calls/cost.ts'
+import { TimerQueue } from '../calls/timer-queue.ts'
+import { Lane } from './lane.ts'
+import { type CallLimits, reserveMsOf, WaitingCall } from './waiting-call.ts'
+
+const SWEEP_MS = 20
+/** Bounds the memory of the waiting calls, of which each counts as at least RECORD_BYTES. */
+const WAITING_BYTES_MAX = 1024 * 1024 * 1024
+const RECORD_BYTES = 4 * 1024
+
+export const NOT_ADMITTED = failure(
+  'overloaded',
+  `the call was not sent, because too many others are in progress. ${CODES.overloaded.advice}`
+)
+const UNANSWERED = failure(
+  'unavailable',
+  `the call was not sent, because earlier calls got no answer in time. ${CODES.unavailable.advice}`
+)
+const CANCELLED = failure('unavailable', 'the call was cancelled')
+
+/**
+ * Admits as many whole operations as the cluster answers promptly. The others wait, as small
+ * records, and one sweep ends those whose time is up.
+ */
+export class Window {
+  readonly #clock: Clock
+  readonly #timers: Timers
+  readonly #small = new Lane(100)
+  readonly #large = new Lane(1_000)
+  /** The held and the queued calls, by the earliest time at which they can expire. */
+  readonly #waiting = new TimerQueue<WaitingCall>()
+  #waitingBytes = 0
+  /** For how long calls have waited without any success. A blocked event loop adds little. */
+  #silentMs = 0
+  #isRefused = false
+  #stopSweep: Cancel | undefined
+  #isStartDue = false
+
+  constructor({ clock, timers }: TimeDeps) {
+    this.#clock = clock
+    this.#timers = timers
+  }
+
+  /** Runs an operation when it has room. `done` is called exactly once, also after cancellation. */
+  run<Outcome>(
+    limits: CallLimits,
+    cost: number,
+    start: (timeoutMs: number, done: (outcome: Outcome) => void) => Cancel,
+    done: (outcome: Outcome | Failed) => void
+  ): Cancel {
+    let cancel: Cancel | undefined
+    const end = (outcome: Outcome | Failed): void => {
+      this.leave(call)
+      done(outcome)
+    }
+    const call = new WaitingCall(limits, cost, {
+      start: (timeoutMs) => {
+        cancel = start(timeoutMs, end)
+      },
+      fail: (failed) => done({ ok: false, failure: failed })
+    })
+    this.enter(call)
+    return () => (call.state === 'queued' ? this.#fail(call, CANCELLED) : cancel?.())
+  }
+
+  /** Watches the time of a call that waits for something else, and will `enter` afterwards. */
+  hold(call: WaitingCall): void {
+    if (call.state !== 'new') return
+    if (this.#waitingBytes >= WAITING_BYTES_MAX) return this.#fail(call, NOT_ADMITTED)
+    call.state = 'held'
+    call.calledAt = this.#clock.monotonic()
+    this.#waitingBytes += Math.max(RECORD_BYTES, call.cost)
+    this.#waiting.set(call, call.calledAt + call.limits.timeoutMs)
+    if (this.#stopSweep === undefined) this.#sweepLater(call.calledAt)
+  }
+
+  /** Starts the call now, or when it has its turn. */
+  enter(call: WaitingCall): void {
+    const lane = this.#laneOf(call)
+    if (!lane.hasRoom) lane.advance(this.#clock.monotonic())
+    if (lane.hasRoom && !lane.hasQueue) return this.admit(call)
+    if (!call.limits.queues) return this.#fail(call, NOT_ADMITTED)
+    probe('routing: a call waits for the window')
+    this.hold(call)
+    if (call.state !== 'held') return
+    call.state = 'queued'
+    lane.enqueue(call)
+  }
+
+  /** Starts the call now, even if the window is full. */
+  admit(call: WaitingCall): void {
+    let { timeoutMs } = call.limits
+    if (call.state !== 'new') {
+      timeoutMs = this.#remainingMs(call, this.#clock.monotonic())
+      if (timeoutMs < reserveMsOf(call)) return this.#expire(call)
+      this.leave(call)
+    }
+    call.state = 'running'
+    this.#laneOf(call).onStart(call)
+    call.starter.start(timeoutMs)
+  }
+
+  /** Ends the call in any state. Others start only later, because they may be about to leave. */
+  leave(call: WaitingCall): void {
+    const { state } = call
+    const lane = this.#laneOf(call)
+    call.state = 'ended'
+    if (state === 'running') {
+      lane.onEnd(call)
+      if (lane.hasQueue) this.#startSoon()
+    } else if (state === 'queued' || state === 'held') {
+      if (state === 'queued') lane.dequeue(call)
+      this.#waiting.remove(call)
+      this.#waitingBytes -= Math.max(RECORD_BYTES, call.cost)
+    }
+  }
+
+  /** Starts the queued calls if `hasTime`, and fails all others that wait. */
+  close(reason: Failure, hasTime: boolean): void {
+    const take = () => this.#waiting.take(Number.POSITIVE_INFINITY)
+    for (let call = take(); call !== undefined; call = take()) {
+      if (hasTime && call.state === 'queued') this.admit(call)
+      else this.#fail(call, reason)
+    }
+    this.#stopSweep?.()
+    this.#stopSweep = undefined
+  }
+
+  onReply(call: Call, node: NodeId, now: number): void {
+    const lane = this.#laneOf(call)
+    this.#silentMs = 0
+    this.#isRefused = false
+    lane.size.onReply(call, node, now)
+    lane.advance(now)
+  }
+
+  /** A refusal that concerns one partition or one user says nothing about the room for others. */
+  onRefusal(call: Call, isNodeOverloaded: boolean): void {
+    this.#isRefused = true
+    if (isNodeOverloaded) this.#laneOf(call).size.onRefusal()
+  }
+
+  #laneOf({ cost }: { readonly cost: number }): Lane {
+    return cost < LARGE_COST ? this.#small : this.#large
+  }
+
+  /** The one rule for time. */
+  #remainingMs({ limits, calledAt, isStalled }: WaitingCall, now: number): number {
+    const waitedMs = now - calledAt
+    const isRunning = limits.hasFixedDeadline || isStalled
+    return limits.timeoutMs - (isRunning ? waitedMs : Math.min(waitedMs, this.#silentMs))
+  }
+
+  #startSoon(): void {
+    if (this.#isStartDue) return
+    this.#isStartDue = true
+    this.#timers.soon(() => {
+      this.#isStartDue = false
+      this.#startQueued(this.#clock.monotonic())
+    })
+  }
+
+  #startQueued(now: number): void {
+    for (const lane of [this.#small, this.#large]) {
+      lane.advance(now)
+      for (let call = lane.next(now); call !== undefined; call = lane.next(now)) this.admit(call)
+    }
+  }
+
+  #sweepLater(since: number): void {
+    this.#stopSweep = this.#timers.after(SWEEP_MS, () => {
+      const now = this.#clock.monotonic()
+      this.#silentMs += Math.min(now - since, 2 * SWEEP_MS)
+      this.#sweep(now)
+      this.#stopSweep = undefined
+      if (this.#waitingBytes > 0) this.#sweepLater(now)
+      else this.#silentMs = 0
+    })
+  }
+
+  /** Also ends the calls whose time would be up before the next sweep. */
+  #sweep(now: number): void {
+    this.#startQueued(now)
+    const take = () => this.#waiting.take(now + SWEEP_MS)
+    for (let call = take(); call !== undefined; call = take()) {
+      const at = now + this.#remainingMs(call, now)
+      if (at > now + SWEEP_MS) this.#waiting.set(call, at)
+      else this.#expire(call)
+    }
+  }
+
+  #expire(call: WaitingCall): void {
+    const isSilent = this.#silentMs >= reserveMsOf(call) && !this.#isRefused
+    this.#fail(call, isSilent || call.isStalled ? UNANSWERED : NOT_ADMITTED)
+  }
+
+  #fail(call: WaitingCall, failed: Failure): void {
+    this.leave(call)
+    call.starter.fail(failed)
+  }
+}

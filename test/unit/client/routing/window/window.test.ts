@@ -1,0 +1,260 @@
+import { expect, test } from 'vitest'
+import type { Cancel } from '../../../../../src/base/platform/clock.ts'
+import { type Failure, failure } from '../../../../../src/base/protocol/errors.ts'
+import type { Call } from '../../../../../src/client/routing/calls/call.ts'
+import { KEY_COST } from '../../../../../src/client/routing/calls/cost.ts'
+import {
+  type CallLimits,
+  WaitingCall
+} from '../../../../../src/client/routing/window/waiting-call.ts'
+import { Window } from '../../../../../src/client/routing/window/window.ts'
+import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
+
+const DEFAULT = { timeoutMs: 5_000, queues: true }
+const within = (timeoutMs: number): CallLimits => ({
+  timeoutMs,
+  hasFixedDeadline: true,
+  queues: true
+})
+const MIB = 1024 * 1024
+
+type Outcome = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
+
+interface Work {
+  readonly limits?: CallLimits
+  readonly cost?: number
+  /** The time that it takes by itself, after its reply. */
+  readonly ownMs?: number
+  readonly isLost?: boolean
+  readonly done?: (code: string) => void
+}
+
+/** A window before a node that serves one request at a time. Large requests have their own queue. */
+class Model {
+  readonly sim = new Simulator('window')
+  readonly process = this.sim.spawn('client')
+  readonly window = new Window(this.process)
+  readonly codes: Record<string, number> = {}
+  running = 0
+  runningMax = 0
+  readonly #busyUntil = new Map<number, number>()
+  readonly #perSecond: number
+  readonly #roundTripMs: number
+
+  constructor(perSecond: number, roundTripMs = 1) {
+    this.#perSecond = perSecond
+    this.#roundTripMs = roundTripMs
+  }
+
+  call(work: Work = {}): Cancel {
+    const { limits = DEFAULT, cost = KEY_COST, done } = work
+    const start = (timeoutMs: number, end: (outcome: Outcome) => void): Cancel => {
+      this.runningMax = Math.max(this.runningMax, ++this.running)
+      this.#serve(work, timeoutMs, (outcome) => {
+        this.running--
+        end(outcome)
+      })
+      return () => {}
+    }
+    return this.window.run(limits, cost, start, (outcome) => {
+      const code = outcome.ok ? 'ok' : outcome.failure.code
+      this.codes[code] = (this.codes[code] ?? 0) + 1
+      done?.(code)
+    })
+  }
+
+  burst(count: number, work: Work = {}): void {
+    for (let i = 0; i < count; i++) this.call(work)
+  }
+
+  loop(callers: number, work: Work = {}): void {
+    const again: Work = { ...work, done: () => void this.call(again) }
+    this.burst(callers, again)
+  }
+
+  offer(perSecond: number, ms: number, work: Work = {}): void {
+    for (let passed = 0; passed < ms; passed += 10) {
+      this.burst(perSecond / 100, work)
+      this.run(10)
+    }
+  }
+
+  run(ms: number): void {
+    this.sim.runUntil(this.sim.now + ms)
+  }
+
+  /** Returns how a further call ends, and when. */
+  probe(work: Work = {}): { code: string; ms: number } {
+    const startedAt = this.sim.now
+    let code = ''
+    this.call({ ...work, done: (it) => (code = it) })
+    while (code === '') this.run(1)
+    return { code, ms: this.sim.now - startedAt }
+  }
+
+  #serve(work: Work, timeoutMs: number, end: (outcome: Outcome) => void): void {
+    const { cost = KEY_COST, ownMs = 0, isLost } = work
+    const { clock, timers } = this.process
+    const now = clock.monotonic()
+    const serviceMs = isLost ? 0 : ((cost / KEY_COST) * 1_000) / this.#perSecond
+    const servedAt = Math.max(now, this.#busyUntil.get(cost) ?? 0) + serviceMs
+    this.#busyUntil.set(cost, servedAt)
+    const replyMs = servedAt - now + this.#roundTripMs
+    if (isLost || replyMs > timeoutMs) {
+      timers.after(timeoutMs, () => end({ ok: false, failure: failure('unknown_outcome', '') }))
+      return
+    }
+    const call = { operation: { kind: 'mutate' }, cost, timeoutMs, deadline: now + timeoutMs }
+    timers.after(replyMs, () => {
+      this.window.onReply(call as Call, 'node', clock.monotonic())
+      if (ownMs === 0) end({ ok: true })
+      else timers.after(ownMs, () => end({ ok: true }))
+    })
+  }
+}
+
+test('a burst that outlasts the default timeout succeeds at the rate of the node', () => {
+  const model = new Model(2_000)
+  model.burst(30_000)
+  model.run(15_200)
+  expect(model.codes).toEqual({ ok: 30_000 })
+})
+
+test.each([2, 10])('%i times the load gets the peak rate, and no unknown outcome', (times) => {
+  const model = new Model(2_000)
+  model.offer(times * 2_000, 4_000, { limits: within(1_000) })
+  expect(model.codes.ok).toBeGreaterThan(0.95 * 8_000)
+  model.run(1_000)
+  expect(Object.keys(model.codes).sort()).toEqual(['ok', 'overloaded'])
+  expect(model.running).toBe(0)
+})
+
+test('a timeout that the caller gives ends a waiting call in time', () => {
+  const model = new Model(2_000)
+  model.burst(10_000)
+  const { code, ms } = model.probe({ limits: within(300) })
+  expect(code).toBe('overloaded')
+  expect(ms).toBeLessThanOrEqual(300)
+})
+
+test('the newest call goes first in a long queue, and the oldest does not starve', () => {
+  const model = new Model(2_000)
+  let burstEnded = 0
+  model.burst(12_000, { done: () => burstEnded++ })
+  model.run(2_500)
+  expect(model.probe().ms).toBeLessThan(600)
+  model.offer(3_000, 14_000)
+  expect(burstEnded).toBe(12_000)
+})
+
+test.each([
+  ['a slow node', 1_000, 1],
+  ['a long link', 50_000, 600]
+])('512 callers never wait for the window with %s', (_, perSecond, roundTripMs) => {
+  const model = new Model(perSecond, roundTripMs)
+  model.loop(512)
+  for (let i = 0; i < 120; i++) {
+    model.run(100)
+    expect(model.running).toBe(512)
+  }
+})
+
+test('no caller of a large closed loop fails', () => {
+  const model = new Model(4_000)
+  model.loop(5_000, { limits: within(5_000) })
+  model.run(8_000)
+  expect(Object.keys(model.codes)).toEqual(['ok'])
+})
+
+test('the window grows on a long link', () => {
+  const model = new Model(50_000, 600)
+  model.burst(30_000)
+  model.run(8_000)
+  expect(model.codes).toEqual({ ok: 30_000 })
+})
+
+test('operations that take long by themselves leave their room to others', () => {
+  const model = new Model(10_000)
+  model.offer(3_000, 5_000, { ownMs: 3_000 })
+  expect(model.running).toBeGreaterThan(8_500)
+})
+
+test('calls that hang on a lost partition do not stop the others', () => {
+  const model = new Model(10_000)
+  model.burst(5_000, { isLost: true })
+  expect(model.probe({ limits: within(1_000) })).toMatchObject({ code: 'ok' })
+  for (let i = 0; i < 100; i++) {
+    model.burst(60, { isLost: true })
+    model.offer(4_000, 10)
+    model.run(10)
+  }
+  expect(model.codes.ok).toBeGreaterThan(0.9 * 4_000)
+})
+
+test('the default timeout runs while the cluster answers nothing', () => {
+  const model = new Model(10_000)
+  model.burst(20_000, { isLost: true })
+  model.run(5_300)
+  expect((model.codes.unavailable ?? 0) + (model.codes.unknown_outcome ?? 0)).toBe(20_000)
+  expect(model.runningMax).toBeLessThan(5_000)
+})
+
+test('a blocked event loop is no silence of the cluster', () => {
+  const model = new Model(10_000)
+  model.burst(1_024, { limits: within(60_000) })
+  model.burst(2_000)
+  model.process.pause(10_000)
+  model.run(11_000)
+  expect(model.codes).toEqual({ ok: 3_024 })
+})
+
+test('few large calls run at a time, small ones pass them, and their memory is bounded', () => {
+  const model = new Model(20_000)
+  model.burst(2_000, { cost: MIB })
+  expect(model.codes).toEqual({ overloaded: 2_000 - 16 - 1_024 })
+  expect(model.probe().ms).toBeLessThan(5)
+  model.run(30_000)
+  expect(model.codes.ok).toBe(1 + 16 + 1_024)
+  expect(model.runningMax).toBeLessThan(40)
+})
+
+test('a call that does not queue fails at once if the window is full', () => {
+  const model = new Model(10_000)
+  model.burst(1_025, { limits: { timeoutMs: 5_000 } })
+  expect(model.codes).toEqual({ overloaded: 1 })
+})
+
+test('a cancelled call is never started', () => {
+  const model = new Model(10_000)
+  model.burst(1_024)
+  model.call()()
+  model.run(1_000)
+  expect(model.codes).toEqual({ ok: 1_024, unavailable: 1 })
+})
+
+test('the default timeout of a held call runs only once it is stalled', () => {
+  const model = new Model(10_000)
+  const codes: string[] = []
+  const call = new WaitingCall(DEFAULT, KEY_COST, {
+    start: () => codes.push('started'),
+    fail: ({ code }) => codes.push(code)
+  })
+  model.window.hold(call)
+  model.offer(100, 8_000)
+  expect(codes).toEqual([])
+  call.isStalled = true
+  model.window.enter(call)
+  model.run(100)
+  expect(codes).toEqual(['unavailable'])
+})
+
+test.each([
+  [true, { ok: 2_000 }],
+  [false, { ok: 1_024, closed: 976 }]
+])('close starts the queued calls if there is time: %s', (hasTime, codes) => {
+  const model = new Model(10_000)
+  model.burst(2_000)
+  model.window.close(failure('closed', ''), hasTime)
+  model.run(1_000)
+  expect(model.codes).toEqual(codes)
+})
