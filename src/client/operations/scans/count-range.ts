@@ -1,15 +1,10 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { type Failure, failure } from '../../../base/protocol/errors.ts'
-import {
-  type ScanBatch,
-  type ScanContext,
-  type ScanQuery,
-  ScanStream,
-  type StreamOptions
-} from './scan.ts'
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
+import type { OrFailure } from '../../../base/protocol/errors.ts'
+import { startOperation } from '../requests.ts'
+import { type ScanContext, type ScanQuery, ScanStream, type StreamOptions } from './scan.ts'
 
-export type CountOutcome =
-  { readonly ok: true; readonly count: number } | { readonly ok: false; readonly failure: Failure }
+export type CountOutcome = OrFailure<{ readonly count: number }>
 
 /** Counts the keys that a scan finds. `done` is called once, also after cancellation. */
 export function countRange(
@@ -19,23 +14,14 @@ export function countRange(
   done: (outcome: CountOutcome) => void
 ): Cancel {
   const query = { ...range, reverse: false, keysOnly: true, limit: undefined }
-  const stream = new ScanStream(context, query, options)
-  let count = 0
-  let isDone = false
-  const end = (outcome: CountOutcome): void => {
-    if (isDone) return
-    isDone = true
-    stream.stop()
-    done(outcome)
+  return startOperation(countEntries(new ScanStream(context, query, options)), done)
+}
+
+function* countEntries(stream: ScanStream): Coroutine<CountOutcome> {
+  for (let count = 0; ;) {
+    const batch = yield* stream.read()
+    if (!batch.ok) return batch
+    if (batch.entries.length === 0) return { ok: true, count }
+    count += batch.entries.length
   }
-  const onBatch = (batch: ScanBatch): void => {
-    if (!batch.ok) end(batch)
-    else if (batch.entries.length === 0) end({ ok: true, count })
-    else {
-      count += batch.entries.length
-      stream.next(onBatch)
-    }
-  }
-  stream.next(onBatch)
-  return () => end({ ok: false, failure: failure('timeout', 'the call was cancelled') })
 }

@@ -1,10 +1,12 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, suspend } from '../../../base/platform/coroutine.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
-import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { OrFailure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import type { KeySpan, ScanEntry } from '../../../base/protocol/reads/scan.ts'
 import type { CallResults, ScannedGroup } from '../../routing/calls/types.ts'
+import { startOperation } from '../requests.ts'
 import {
   boundOf,
   MERGED_LIMIT_MAX,
@@ -20,16 +22,13 @@ const ROUNDS_MAX = 4
 const EMPTY_ROUNDS_MAX = 1_000
 
 /** One page across all groups. The entries of each group come from one point in time. */
-export type MergedPage =
-  | {
-      readonly ok: true
-      readonly entries: readonly ScanEntry[]
-      /** The span that remains to be read; undefined at the end. */
-      readonly rest: KeySpan | undefined
-      readonly groups: readonly ScannedGroup[]
-      readonly stalenessMs: number
-    }
-  | { readonly ok: false; readonly failure: Failure }
+export type MergedPage = OrFailure<{
+  readonly entries: readonly ScanEntry[]
+  /** The span that remains to be read; undefined at the end. */
+  readonly rest: KeySpan | undefined
+  readonly groups: readonly ScannedGroup[]
+  readonly stalenessMs: number
+}>
 
 type PageQuery = ScanQuery & { readonly limit: number }
 
@@ -47,9 +46,7 @@ export function scanPage(
   done: (page: MergedPage) => void
 ): Cancel {
   const deadline = context.clock.monotonic() + options.timeoutMs
-  const rounds = new PageRounds(context, query, { ...options, deadline }, done)
-  rounds.read(query.limit <= MERGED_LIMIT_MAX ? context.merging : undefined)
-  return () => rounds.end({ ok: false, failure: failure('timeout', 'the call was cancelled') })
+  return startOperation(new PageRounds(context, query).read({ ...options, deadline }), done)
 }
 
 /**
@@ -58,54 +55,39 @@ export function scanPage(
  */
 class PageRounds {
   readonly #context: ScanContext
-  readonly #options: StreamOptions
-  readonly #done: (page: MergedPage) => void
   /** The pages of single groups that the next round uses again. */
   readonly #pages = new Map<GroupId, GroupPage>()
   /** The groups that have more than their share of the keys. */
   readonly #dense = new Set<GroupId>()
   readonly #observed = new Map<GroupId, ScannedGroup>()
   #query: PageQuery
-  #stream: ScanStream | undefined
   #stalenessMs = 0
   #hasMergedPages = false
   #rounds = 0
   #emptyRounds = 0
-  #isDone = false
 
-  constructor(
-    context: ScanContext,
-    query: PageQuery,
-    options: StreamOptions,
-    done: (page: MergedPage) => void
-  ) {
+  constructor(context: ScanContext, query: PageQuery) {
     this.#context = context
     this.#query = query
-    this.#options = options
-    this.#done = done
   }
 
-  read(merging?: ScanContext['merging']): void {
-    if (this.#isDone) return
+  *read(options: StreamOptions): Coroutine<MergedPage> {
     const { clock, timers } = this.#context
-    const context = { clock, timers, call: this.#callGroup, merging: this.#observing(merging) }
-    const stream = new ScanStream(context, { ...this.#query, isOneRound: true }, this.#options)
-    this.#stream = stream
-    stream.next((batch) => {
-      if (!batch.ok) return this.end(batch)
+    const { limit } = this.#query
+    // Only the first round asks for merged pages.
+    let merging = limit <= MERGED_LIMIT_MAX ? this.#observing(this.#context.merging) : undefined
+    for (; ; merging = undefined) {
+      const context = { clock, timers, call: this.#callGroup, merging }
+      const stream = new ScanStream(context, { ...this.#query, isOneRound: true }, options)
+      const batch = yield* stream.read()
+      if (!batch.ok) return batch
       const [{ entries }, { rest }] = [batch, stream]
-      const isShort = entries.length < this.#query.limit && rest !== undefined
-      if (isShort && this.#planRound(entries.length, rest)) return timers.soon(() => this.read())
-      const groups = [...this.#observed.values()]
-      this.end({ ok: true, entries, rest, groups, stalenessMs: this.#stalenessMs })
-    })
-  }
-
-  end(page: MergedPage): void {
-    if (this.#isDone) return
-    this.#isDone = true
-    this.#stream?.stop()
-    this.#done(page)
+      if (entries.length >= limit || rest === undefined || !this.#planRound(entries.length, rest)) {
+        const groups = [...this.#observed.values()]
+        return { ok: true, entries, rest, groups, stalenessMs: this.#stalenessMs }
+      }
+      yield* suspend((done) => timers.soon(done))
+    }
   }
 
   /** After a round with `count` entries. Returns false if no rounds are left or none would help. */
@@ -140,18 +122,15 @@ class PageRounds {
     }
     const maximum = Math.min(this.#query.limit, SCAN_ENTRIES_MAX)
     const entriesMax = this.#dense.has(group) ? maximum : scan.entriesMax
-    return this.#context.call(
-      { ...operation, scan: { ...scan, entriesMax } },
-      options,
-      (result) => {
-        if (result.ok) {
-          const mayGrow = result.page.entries.length >= entriesMax && entriesMax < maximum
-          this.#pages.set(group, { result, mayGrow })
-          this.#observe([result], result.stalenessMs)
-        }
-        done(result)
+    const sized = { ...operation, scan: { ...scan, entriesMax } }
+    return this.#context.call(sized, options, (result) => {
+      if (result.ok) {
+        const mayGrow = result.page.entries.length >= entriesMax && entriesMax < maximum
+        this.#pages.set(group, { result, mayGrow })
+        this.#observe([result], result.stalenessMs)
       }
-    )
+      done(result)
+    })
   }
 
   #observing(merging: ScanContext['merging']): ScanContext['merging'] {

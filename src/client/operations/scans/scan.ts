@@ -1,7 +1,8 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, suspend, Task } from '../../../base/platform/coroutine.ts'
 import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
+import type { Failure, OrFailure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import type { Consistency } from '../../../base/protocol/links/request.ts'
@@ -16,6 +17,7 @@ import {
 import { SCAN_LANE } from '../../routing/calls/lanes.ts'
 import type {
   CallOf,
+  CallOutcome,
   CallResults,
   MergedSet,
   MinApplied,
@@ -107,9 +109,7 @@ export interface StreamOptions {
 }
 
 /** An empty batch marks the end of the scan. */
-export type ScanBatch =
-  | { readonly ok: true; readonly entries: readonly StreamEntry[] }
-  | { readonly ok: false; readonly failure: Failure }
+export type ScanBatch = OrFailure<{ readonly entries: readonly StreamEntry[] }>
 
 /** One group, or several whose pages a node merges. */
 interface StreamSource {
@@ -121,7 +121,7 @@ interface StreamSource {
   entries: readonly ScanEntry[]
   rest: KeySpan | undefined
   /** Set while a page request is in flight. */
-  cancel: Cancel | undefined
+  fetch: Task | undefined
   entriesMax: number
 }
 
@@ -163,11 +163,6 @@ export interface ScanContext extends PageContext<'scan'> {
   readonly merging?:
     | (PageContext<'merged-scan'> & Pick<RequestRouter, 'mergeableGroups'>)
     | undefined
-}
-
-interface PageOptions {
-  readonly deadline: number
-  readonly trace?: string | undefined
 }
 
 export function pageBytesOf(groups: number): number {
@@ -253,7 +248,7 @@ export class ScanStream {
       mergedEntriesLeft,
       entries: [],
       rest,
-      cancel: undefined,
+      fetch: undefined,
       entriesMax
     })
     const sources = sets.map((set) => {
@@ -276,11 +271,18 @@ export class ScanStream {
     this.#advance()
   }
 
+  /** Like `next`. Cancelling the wait stops the scan. */
+  read(): Coroutine<ScanBatch> {
+    return suspend((done) => {
+      this.next(done)
+      return () => this.stop()
+    })
+  }
+
   stop(): void {
     this.#isDone = true
     for (const source of this.#sources) {
-      source.cancel?.()
-      source.cancel = undefined
+      source.fetch?.cancel()
       source.entries = []
     }
   }
@@ -302,18 +304,12 @@ export class ScanStream {
 
   #step(): void {
     const entries = this.#isDone ? [] : this.#take()
-    const isDone = this.#isDone
-    if (!isDone) this.#prefetch()
-    if (this.#onBatch === undefined) return
-    if (entries.length > 0) this.#deliver({ ok: true, entries })
-    else if (this.#failure !== undefined) this.#deliver({ ok: false, failure: this.#failure })
-    else if (this.#isDone) this.#deliver({ ok: true, entries: [] })
-  }
-
-  #deliver(batch: ScanBatch): void {
+    if (!this.#isDone) this.#prefetch()
     const done = this.#onBatch
+    if (done === undefined || (entries.length === 0 && !this.#isDone)) return
     this.#onBatch = undefined
-    done?.(batch)
+    const failed = entries.length === 0 ? this.#failure : undefined
+    done(failed === undefined ? { ok: true, entries } : { ok: false, failure: failed })
   }
 
   /**
@@ -350,10 +346,9 @@ export class ScanStream {
   }
 
   #prefetch(): void {
-    if (this.#failure !== undefined) return
     let expected = 0
-    for (const { entries, cancel, entriesMax } of this.#sources) {
-      expected += entries.length + (cancel === undefined ? 0 : entriesMax)
+    for (const { entries, fetch, entriesMax } of this.#sources) {
+      expected += entries.length + (fetch === undefined ? 0 : entriesMax)
     }
     const isEnough = expected >= this.#remaining
     const entryBytes = this.#context.entryBytes?.()
@@ -364,53 +359,48 @@ export class ScanStream {
       const isLimited = !isOneRound || source.set === undefined
       if (this.#isDone || (isLimited && this.#inFlight >= PAGES_IN_FLIGHT_MAX)) return
       if (isOneRound && source.rest !== span) continue
-      if (source.rest === undefined || source.cancel !== undefined) continue
+      if (source.rest === undefined || source.fetch !== undefined) continue
       if (source.set !== undefined && 2 * source.entries.length >= source.entriesMax) continue
       // With enough entries buffered or requested, fetch only from the groups that are furthest
       // behind.
       const isNeeded = isEnough
         ? isAt(boundOf(source.rest, reverse), frontier)
         : bytesOf(source.entries, entryBytes) < this.#pageBytes
-      if (isNeeded) this.#fetch(source, source.rest)
+      if (!isNeeded) continue
+      source.fetch = new Task(this.#fetch(source, source.rest))
+      source.fetch.start()
     }
   }
 
-  #deadline(): number {
-    const { timeoutMs, deadline = Number.POSITIVE_INFINITY } = this.#options
-    return Math.min(deadline, this.#context.clock.monotonic() + timeoutMs)
+  *#fetch(source: StreamSource, rest: KeySpan): Coroutine {
+    this.#inFlight += source.groups.length
+    const outcome = yield* this.#request(source, rest)
+    this.#inFlight -= source.groups.length
+    source.fetch = undefined
+    if (!outcome.ok) {
+      this.#failure = outcome.failure
+      this.stop()
+    } else if (outcome.kind === 'scan') this.#addPage(source, rest, outcome.page, [outcome])
+    else this.#addMergedPage(source, rest, outcome)
+    // No entry can be returned before all first pages have arrived. Until then a step only requests
+    // more of them, and since it visits every source, it waits until it can request many.
+    const awaited = this.#awaitedPages
+    const hasRoom = awaited !== this.#inFlight && this.#inFlight <= PAGES_IN_FLIGHT_MAX / 2
+    if (this.#isDone || awaited <= 0 || hasRoom) this.#advance()
   }
 
-  #fetch(source: StreamSource, rest: KeySpan): void {
-    const { length } = source.groups
-    let hasCompleted = false
-    this.#inFlight += length
-    source.cancel = () => {}
-    const cancel = this.#request(source, rest, (outcome) => {
-      hasCompleted = true
-      this.#inFlight -= length
-      source.cancel = undefined
-      if (this.#isDone) return
-      if (!outcome.ok) this.#fail(outcome.failure)
-      else if (outcome.kind === 'scan') this.#addPage(source, rest, outcome.page, [outcome])
-      else this.#addMergedPage(source, rest, outcome)
-      this.#onPages()
-    })
-    if (!hasCompleted) source.cancel = cancel
-  }
-
-  #request(source: StreamSource, rest: KeySpan, done: OnOutcome<ScanKind>): Cancel {
+  #request(source: StreamSource, rest: KeySpan): Coroutine<CallOutcome<ScanKind>> {
     const { reverse, keysOnly, marksLeases, isRaw, consistency, minApplied, folders } = this.#query
     const { prefix, set, entriesMax } = source
     const read = { consistency, holder: this.#query.holder }
     const { start, end } = prefix === undefined ? rest : prefixedSpan(prefix.bytes, rest)
     const bytesMax = this.#pageBytes
     const scan = { start, end, reverse, keysOnly, marksLeases, isRaw, entriesMax, bytesMax }
-    const options = { deadline: this.#deadline(), trace: this.#options.trace }
     const { merging } = this.#context
     if (set !== undefined && merging !== undefined) {
       const share = entriesFor(entriesMax, set.groups.length, STREAM_SPARE_ENTRIES)
       const operation = { kind: 'merged-scan', ...set, scan, share, ...read, folders } as const
-      return fetchPage<'merged-scan'>(merging, operation, options, done)
+      return fetchPage<'merged-scan'>(merging, operation, this.#options)
     }
     const group = source.groups[0] as GroupId
     const session = minApplied === undefined ? {} : { minApplied }
@@ -418,7 +408,7 @@ export class ScanStream {
     // as soon as it is ready.
     const batch = rest === this.#query.span && this.#groupCount > 1 ? this : undefined
     const operation = { kind: 'scan', group, scan, batch, ...read, ...session } as const
-    return fetchPage<'scan'>(this.#context, operation, options, done)
+    return fetchPage<'scan'>(this.#context, operation, this.#options)
   }
 
   #addPage(
@@ -472,21 +462,6 @@ export class ScanStream {
   /** The number of groups whose first page has not arrived, at least. */
   get #awaitedPages(): number {
     return this.#groupCount - this.#pagesReceived
-  }
-
-  /**
-   * No entry can be returned before all first pages have arrived. Until then a step only requests
-   * more of them, and since it visits every source, it waits until it can request many.
-   */
-  #onPages(): void {
-    const awaited = this.#awaitedPages
-    const hasRoom = awaited !== this.#inFlight && this.#inFlight <= PAGES_IN_FLIGHT_MAX / 2
-    if (this.#isDone || awaited <= 0 || hasRoom) this.#advance()
-  }
-
-  #fail(failed: Failure): void {
-    this.#failure ??= failed
-    this.stop()
   }
 }
 
@@ -557,21 +532,12 @@ export function restAfter(
   return reverse ? { start: span.start, end: next } : { start: next, end: span.end }
 }
 
-/** Fetches one page. `done` is not called after cancellation. */
-export function fetchPage<Kind extends ScanKind = 'scan'>(
+export function fetchPage<Kind extends ScanKind>(
   context: PageContext<Kind>,
   operation: CallOf<Kind>,
-  { deadline, trace }: PageOptions,
-  done: OnOutcome<Kind>
-): Cancel {
-  let isCancelled = false
-  const timeoutMs = Math.max(1, deadline - context.clock.monotonic())
+  { timeoutMs: pageMs, deadline = Number.POSITIVE_INFINITY, trace }: StreamOptions
+): Coroutine<CallOutcome<Kind>> {
+  const timeoutMs = Math.max(1, Math.min(pageMs, deadline - context.clock.monotonic()))
   const options = { timeoutMs, ...SCAN_LANE, ...(trace === undefined ? {} : { trace }) }
-  const cancel = context.call(operation, options, (outcome) => {
-    if (!isCancelled) done(outcome)
-  })
-  return () => {
-    isCancelled = true
-    cancel()
-  }
+  return suspend((done) => context.call(operation, options, done))
 }

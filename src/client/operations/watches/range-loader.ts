@@ -1,4 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { spawn } from '../../../base/platform/coroutine.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
@@ -39,7 +40,7 @@ export interface LoadHandlers {
 /** The first key that has not been read, for each group that has one. */
 export type UnreadKeys = ReadonlyMap<GroupId, Uint8Array>
 type OnPages = (pages: readonly CallResults['scan'][] | CallFailure) => void
-type PageRequest = (deadline: number, done: OnPages) => Cancel
+type PageRequest = (timeoutMs: number, done: OnPages) => Cancel
 type OnEntries = (group: GroupId, entries: readonly WatchedChange[]) => void
 
 /** Reads the first state of a watch or a feed in rounds of pages, and never reads ahead. */
@@ -103,10 +104,10 @@ export class RangeLoader {
       entriesMax: MERGED_LIMIT_MAX,
       bytesMax
     }
-    return sets.slice(0, ROUND_GROUPS_MAX).map((set) => (deadline, done) => {
+    return sets.slice(0, ROUND_GROUPS_MAX).map((set) => (timeoutMs, done) => {
       const share = entriesFor(scan.entriesMax, set.groups.length)
       const operation = { kind: 'merged-scan', ...set, scan, share, consistency: 'strong' } as const
-      return fetchPage<'merged-scan'>(merging, operation, { deadline }, (outcome) =>
+      return spawn(fetchPage<'merged-scan'>(merging, operation, { timeoutMs }), (outcome) =>
         done(outcome.ok ? pagesOfGroups(outcome) : outcome)
       )
     })
@@ -115,10 +116,10 @@ export class RangeLoader {
   #groupRequests(): PageRequest[] {
     const round = [...this.#unread].slice(0, ROUND_GROUPS_MAX)
     const bytesMax = Math.min(PAGE_BYTES_MAX, Math.floor(ROUND_BYTES / round.length))
-    return round.map(([group, start]) => (deadline, done) => {
+    return round.map(([group, start]) => (timeoutMs, done) => {
       const scan = { ...this.#scanFrom(start), entriesMax: SCAN_ENTRIES_MAX, bytesMax }
       const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
-      return fetchPage<'scan'>(this.#context, operation, { deadline }, (outcome) =>
+      return spawn(fetchPage<'scan'>(this.#context, operation, { timeoutMs }), (outcome) =>
         done(outcome.ok ? [outcome] : outcome)
       )
     })
@@ -149,7 +150,7 @@ export class RangeLoader {
     const timeoutMs = this.#timeoutMs
     let next: Uint8Array | undefined
     const send = (_: unknown, done: (outcome: CallOutcome<'watch'>) => void): Cancel =>
-      request(this.#context.clock.monotonic() + timeoutMs, (result) => {
+      request(timeoutMs, (result) => {
         if ('failure' in result) {
           if (result.failure.code === 'timeout' && 2 * timeoutMs <= TIMEOUT_MS_MAX)
             this.#timeoutMs = 2 * timeoutMs
