@@ -304,12 +304,12 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M118',
     description: 'a queued transaction reads a write that was sent before it began',
-    detectedBy: 'test/unit/client/operations/transactions/key-queues.slow.test.ts',
+    detectedBy: 'test/unit/client/operations/key-table.test.ts',
     edits: [
       {
-        file: 'src/client/operations/transactions/key-queues.ts',
-        from: 'slot.ticket <= lastWrite.sentAfter ? lastWrite : undefined',
-        to: 'lastWrite'
+        file: 'src/client/operations/transactions/hand-over.ts',
+        from: 'turn.ticket <= sentAfter',
+        to: 'sentAfter >= 0'
       }
     ]
   },
@@ -424,6 +424,7 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7701',
     description: 'a write runs although its predecessor has not',
+    detectedBy: 'test/simulation/requests/predecessors.slow.test.ts',
     edits: [
       {
         file: 'src/core/state/sessions/predecessors.ts',
@@ -435,6 +436,7 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7702',
     description: 'an aborted predecessor counts as having run',
+    detectedBy: 'test/simulation/requests/predecessors.slow.test.ts',
     edits: [
       {
         file: 'src/core/state/sessions/predecessors.ts',
@@ -510,8 +512,8 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/two-phase-commit/commit-rounds.ts',
-        from: 'why !== undefined && follows.length === 0\n',
-        to: 'follows.length === 0\n'
+        from: 'for (const { queued, why } of attempts) {',
+        to: "for (const { queued, why = 'ended' } of attempts) {"
       }
     ]
   },
@@ -548,18 +550,6 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
         file: 'src/core/replication/writes/round-writes.ts',
         from: 'rankOf(id) < rankOf(other)',
         to: 'rankOf(id) < -Infinity'
-      }
-    ]
-  },
-  {
-    id: 'M7812',
-    description: 'only its round finds that a member follows an aborted transaction',
-    detectedBy: 'test/simulation/requests/rounds.slow.test.ts',
-    edits: [
-      {
-        file: 'src/core/two-phase-commit/commit-rounds.ts',
-        from: 'of queue.hopeless(now))',
-        to: 'of queue.all.slice(0, 0 * now))'
       }
     ]
   },

@@ -45,7 +45,7 @@ export interface Outbox {
 
 export interface TransactionDeps
   extends IntentResolver,
-    Pick<ReplicaDeps['transactions'], 'commit' | 'submitInOrder'> {
+    Pick<ReplicaDeps['transactions'], 'commit'> {
   onLeadershipChanged(replica: Replica): void
 }
 

@@ -3,10 +3,8 @@ import { probe } from '../../base/platform/code-probe.ts'
 import type { Random } from '../../base/platform/random.ts'
 import { changingLogs, logOf } from '../../base/protocol/cluster/log-placement.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
-import type { Command } from '../../base/protocol/commands/command.ts'
 import type { AbortReason } from '../../base/protocol/commands/result.ts'
 import { ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/commit/round.ts'
-import { resultOf } from '../../base/protocol/commit/round-steps.ts'
 import {
   isRangeCheck,
   needsTwoPhases,
@@ -18,7 +16,6 @@ import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
 import { LOCAL_COMMIT_MS } from '../../base/protocol/timing.ts'
 import type { Transact } from '../replication/replies.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
-import { PredecessorWaits } from './predecessor-waits.ts'
 import {
   type Attempt,
   type PlannedChain,
@@ -27,7 +24,7 @@ import {
   type RunningChain
 } from './round.ts'
 import { RoundIds } from './round-ids.ts'
-import { type Arrival, isUndecided, type Queued, RoundQueue, slowAmong } from './round-queue.ts'
+import { type Arrival, type Queued, RoundQueue } from './round-queue.ts'
 import {
   type Anchor,
   type CommandOutcome,
@@ -77,7 +74,6 @@ const ROUNDS_WITHOUT_WAIT = 16
 const UNKNOWN: CommandOutcome = { type: 'unknown' }
 
 export class CommitRounds {
-  readonly predecessorWaits = new PredecessorWaits()
   readonly #deps: CommitRoundsDeps
   readonly #queues = new Map<LogId, RoundQueue>()
   readonly #streams = new Map<string, Stream>()
@@ -103,13 +99,6 @@ export class CommitRounds {
 
   #find({ log }: Anchor, id: TransactionId): Queued | undefined {
     return this.#queues.get(log.group)?.get(id)
-  }
-
-  /** Whether the command is here already, or has a predecessor whose DECIDE is not yet proposed. */
-  mustJoin({ log }: Anchor, command: Command): boolean {
-    const queue = this.#queues.get(log.group)
-    if (queue === undefined || queue.size === 0) return false
-    return queue.get(command) !== undefined || queue.predecessorsOf(command).some(isUndecided)
   }
 
   /** Whether the round with this id has not finished its RESOLVEs. */
@@ -141,10 +130,9 @@ export class CommitRounds {
     const isOutdated = !arrival.hasLocks && queue.isOutdated(prepared)
     const queued = queue.add(arrival, prepared)
     queued.callbacks.push(done)
-    queued.mustAbort = isOutdated || followsAbort(anchor, command) || isSettled(anchor, command)
+    queued.mustAbort = isOutdated || isSettled(anchor, command)
     if (needsTwoPhases(parts)) this.#deps.counts.started++
     if (prepared.length > 0) this.#deps.counts.twoPhase++
-    this.predecessorWaits.expect(command)
     this.#schedule(queue)
   }
 
@@ -163,14 +151,9 @@ export class CommitRounds {
       )
         continue
       for (const log of lateLogs) this.#slowLogs.set(log, now + pushAfterMs)
-      const members = chains.map(({ attempts }) => attempts.map(({ queued }) => queued))
-      const isMixed = (chain: readonly Queued[]) =>
-        slowAmong(chain, this.#usesSlowLog).size < chain.length
-      if (members.some(isMixed)) round.giveUp('blocked')
-      else if (
-        lateMs > pushAfterMs &&
-        this.#queues.get(anchor.log.group)?.isAwaited(members.flat())
-      )
+      const members = chains.flatMap(({ attempts }) => attempts.map(({ queued }) => queued))
+      if (!members.every(this.#usesSlowLog)) round.giveUp('blocked')
+      else if (lateMs > pushAfterMs && this.#queues.get(anchor.log.group)?.isAwaited(members))
         round.giveUp('ended')
     }
   }
@@ -215,8 +198,7 @@ export class CommitRounds {
   }
 
   #isMixed(members: readonly Queued[]): boolean {
-    const isBusy = members.length > 1 || members[0]?.command.predecessors !== undefined
-    return isBusy && this.#slowLogs.size === 0
+    return members.length > 1 && this.#slowLogs.size === 0
   }
 
   #start(queue: RoundQueue, chains: readonly (readonly Queued[])[]): void {
@@ -287,7 +269,8 @@ export class CommitRounds {
     const round: Round = new Round(id, chains, this.#deps, {
       onDeciding: (deciding) => {
         for (const { attempts } of deciding)
-          for (const { queued } of attempts) this.#onDeciding(queue, queued)
+          for (const { queued } of attempts)
+            if (queued.state !== 'ended') queue.setState(queued, 'deciding')
         if (!stream.isMixed && isLast()) this.#resume(stream)
         this.#schedule(queue)
       },
@@ -342,22 +325,16 @@ export class CommitRounds {
     if (stream.pause === undefined) this.#flush(stream)
   }
 
-  #onDeciding(queue: RoundQueue, queued: Queued): void {
-    if (queued.state === 'ended') return
-    queue.setState(queued, 'deciding')
-    this.predecessorWaits.release(queued.command)
-  }
-
   #onOutcome(queue: RoundQueue, { attempts, outcome }: RunningChain): void {
     if (outcome === 'aborted') return this.#repeat(queue, attempts)
     for (const { queued, votes } of attempts) {
-      const result = outcome === 'committed' && resultOf(votes, queued.singleWrite !== undefined)
+      const result = outcome === 'committed' && ({ type: 'transacted', votes } as const)
       const { index: applied } = queued.anchor.state.applied
       this.#end(queue, queued, result ? { type: 'result', result, applied } : UNKNOWN)
     }
   }
 
-  /** Sorts the members of an aborted chain. Those that follow a failed one share its fate. */
+  /** Declines the members of an aborted chain that have failed, and repeats the others. */
   #repeat(queue: RoundQueue, attempts: readonly Attempt[]): void {
     const { clock, timers } = this.#deps
     const now = clock.monotonic()
@@ -366,19 +343,15 @@ export class CommitRounds {
     const others: Queued[] = []
     for (const { queued, why } of attempts) {
       if (queued.state === 'ended') continue
-      const follows = queued.follows.filter((one) => isUndecided(one) && !others.includes(one))
-      const isLate = now >= queued.repeatsUntil
-      const hasFailed = why === 'blocked' ? isLate : why !== undefined && follows.length === 0
-      if (hasFailed || queued.follows.some(({ mustAbort }) => mustAbort)) {
+      if (why !== undefined && (why !== 'blocked' || now >= queued.repeatsUntil)) {
         // After that much time, the client should take pessimistic locks at once.
-        const isStarved = hasFailed && why === 'blocked' && queued.blockedSince !== undefined
-        this.#decline(queue, queued, isStarved ? 'guarded' : (why ?? 'blocked'))
+        const isStarved = why === 'blocked' && queued.blockedSince !== undefined
+        this.#decline(queue, queued, isStarved ? 'guarded' : why)
         continue
       }
-      this.predecessorWaits.expect(queued.command)
       if (why === 'blocked') queued.blockedSince ??= now
       const blockedMs = why === 'blocked' ? now - (queued.blockedSince ?? now) : 0
-      if (why === undefined && follows.length === 0) {
+      if (why === undefined) {
         queue.setState(queued, 'preparing')
         others.push(queued)
       } else if (blockedMs > eagerMs) {
@@ -394,31 +367,24 @@ export class CommitRounds {
     if (others.length > 0) this.#start(queue, [others])
   }
 
-  /**
-   * Only the anchor's log can abort a transaction: another attempt of it may have committed. A
-   * single write runs by itself instead, because it has other results, and may wait for its key.
-   */
+  /** Only the anchor's log can abort a transaction: another attempt of it may have committed. */
   #decline(queue: RoundQueue, queued: Queued, why: AbortReason): void {
-    const { anchor, command, singleWrite } = queued
+    const { anchor, command } = queued
     const operation = { type: 'decline', why, idempotent: command.operation.idempotent } as const
-    queued.mustAbort = true
     queue.releaseKeys(queued)
     queue.setState(queued, 'deciding')
-    submitAt(anchor, singleWrite ?? { ...command, operation }, (outcome) =>
+    submitAt(anchor, { ...command, operation }, (outcome) =>
       this.#end(queue, queued, clientOutcome(outcome))
     )
-    this.predecessorWaits.release(command)
   }
 
   #end(queue: RoundQueue, queued: Queued, outcome: CommandOutcome): void {
     if (queued.state === 'ended') return
     const result = outcome.type === 'result' ? outcome.result : undefined
-    queued.mustAbort = result?.type === 'aborted'
     if (result && needsTwoPhases(queued.command.operation.parts))
       this.#deps.counts.recordDecision(result)
     queue.setState(queued, 'ended')
     for (const done of queued.callbacks) done(outcome)
-    this.predecessorWaits.release(queued.command)
     this.#schedule(queue)
   }
 }
@@ -445,9 +411,4 @@ function isSettled({ state }: Anchor, { operation: { idempotent } }: Transact): 
   return (
     idempotent !== undefined && state.idempotencyKeys.hasAnswer(idempotent.idempotency, state.time)
   )
-}
-
-function followsAbort({ state }: Anchor, { session, predecessors }: Transact): boolean {
-  const results = predecessors && state.sessions.find(session)?.results
-  return predecessors?.some(({ seq }) => results?.get(seq)?.type === 'aborted') ?? false
 }

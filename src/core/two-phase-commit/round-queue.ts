@@ -1,5 +1,4 @@
 import { TransientMap } from '../../base/platform/transient-map.ts'
-import type { Command } from '../../base/protocol/commands/command.ts'
 import { fitsRound, ROUND_WEIGHT_MAX, weightOf } from '../../base/protocol/commit/round.ts'
 import type { Part, TransactionId } from '../../base/protocol/commit/transaction.ts'
 import type { LogId } from '../../base/protocol/ids.ts'
@@ -13,8 +12,6 @@ import type { Anchor, OutcomeCallback } from './steps.ts'
 export interface Queued {
   readonly command: Transact
   readonly anchor: Anchor
-  /** Set if the client has sent this write, which `command` has as its only step. */
-  readonly singleWrite: Command | undefined
   /** Of the caller, and of its retries. */
   readonly callbacks: OutcomeCallback[]
   /** Until when it is repeated if it finds a key held, on the monotonic clock. */
@@ -23,19 +20,17 @@ export interface Queued {
   readonly deadline: number
   /** Infinite if it needs a round of its own. */
   readonly weight: number
-  /** Those of its predecessors that were in the queue before it. Emptied when it leaves. */
-  follows: readonly Queued[]
   /** The keys on which it takes a write intent, by `keyText`. */
   keys: readonly string[]
   /** It is `pausing` before a repetition, and `deciding` once DECIDE or DECLINE is proposed. */
   state: 'waiting' | 'preparing' | 'deciding' | 'pausing' | 'ended'
   /** When it first found a key held. */
   blockedSince: number | undefined
+  /** Whether it was clear at its arrival that it cannot commit. */
   mustAbort: boolean
 }
 
-export interface Arrival
-  extends Pick<Queued, 'anchor' | 'command' | 'singleWrite' | 'repeatsUntil' | 'deadline'> {
+export interface Arrival extends Pick<Queued, 'anchor' | 'command' | 'repeatsUntil' | 'deadline'> {
   /** Others may wait for its pessimistic locks, so it must not wait for them in the queue. */
   readonly hasLocks: boolean
 }
@@ -72,10 +67,6 @@ export class RoundQueue {
     return this.#all.get(id)
   }
 
-  predecessorsOf({ session, predecessors }: Command): readonly Queued[] {
-    return predecessors?.flatMap(({ seq }) => this.get({ session, seq }) ?? []) ?? NONE
-  }
-
   /** Whether one of the parts has read a key that a transaction in the queue will write. */
   isOutdated(parts: readonly Part[]): boolean {
     return parts.some(({ checks }) =>
@@ -85,7 +76,7 @@ export class RoundQueue {
 
   /** `prepared` are the parts of the transaction that take intents. */
   add(arrival: Arrival, prepared: readonly Part[]): Queued {
-    const { anchor, command, singleWrite, repeatsUntil, deadline } = arrival
+    const { anchor, command, repeatsUntil, deadline } = arrival
     const { parts, idempotent } = command.operation
     const keys: string[] = []
     for (const { writes } of arrival.hasLocks ? NONE : prepared)
@@ -97,12 +88,10 @@ export class RoundQueue {
     const queued: Queued = {
       command,
       anchor,
-      singleWrite,
       callbacks: [],
       repeatsUntil,
       deadline,
       weight: fitsRound(weight) && command.barrier === undefined ? weight : Infinity,
-      follows: this.predecessorsOf(command),
       keys,
       state: 'waiting',
       blockedSince: undefined,
@@ -121,7 +110,6 @@ export class RoundQueue {
     if (state !== 'ended') return
     this.releaseKeys(queued)
     this.#all.delete(queued.command)
-    queued.follows = NONE
   }
 
   releaseKeys(queued: Queued): void {
@@ -133,53 +121,38 @@ export class RoundQueue {
     queued.keys = NONE
   }
 
-  /** Whether a waiting transaction needs a key of `members`, without following one of them. */
+  /** Whether a waiting transaction needs a key of `members`. */
   isAwaited(members: readonly Queued[]): boolean {
     const keys = new Set(members.flatMap((member) => member.keys))
-    return this.all.some(
-      (one) =>
-        one.state === 'waiting' &&
-        !one.follows.some(isUndecided) &&
-        one.keys.some((key) => keys.has(key))
+    return this.all.some((one) => one.state === 'waiting' && one.keys.some((key) => keys.has(key)))
+  }
+
+  /** The waiting transactions that cannot commit, or whose caller has gone. */
+  hopeless(now: number): readonly Queued[] {
+    return this.all.filter(
+      ({ state, mustAbort, deadline }) => state === 'waiting' && (mustAbort || now > deadline)
     )
   }
 
   /**
-   * The waiting transactions whose caller has gone, or that follow an aborted one. If only their
-   * round found that out, their client would by then have made others follow them, for ever.
-   */
-  hopeless(now: number): readonly Queued[] {
-    return this.all.filter((queued) => {
-      if (queued.state !== 'waiting') return false
-      queued.mustAbort ||=
-        now > queued.deadline || queued.follows.some(({ mustAbort }) => mustAbort)
-      return queued.mustAbort
-    })
-  }
-
-  /**
-   * Starts the transactions that need not wait. Those that are connected by a key or by their
-   * client's order form one chain, and no others do, so that a failure affects few. One that need
-   * not wait for a slow log shares no chain with one that must.
+   * Starts the transactions that need not wait. Those that are connected by a key form one chain,
+   * and no others do, so that a failure affects few. One that need not wait for a slow log shares
+   * no chain with one that must.
    */
   takeChains(usesSlowLog?: (queued: Queued) => boolean): readonly (readonly Queued[])[] {
     const { all } = this
-    const slow = usesSlowLog && slowAmong(all, usesSlowLog)
+    const slow = usesSlowLog && new Set(all.filter(usesSlowLog))
     const taken = new Set<string>()
     const isShared = (key: string): boolean => (this.#writers.get(key) ?? 0) > 1
     for (const { state, keys } of all)
       if (state === 'preparing' || state === 'deciding')
         for (const key of keys) if (isShared(key)) taken.add(key)
-    // A chain that began during its predecessor's DECIDE would end before the first member that
-    // needs one of those keys. The next would do the same, and all chains would stay short.
-    const isAwaited = taken.size === 0 ? isUndecided : ({ state }: Queued) => state !== 'ended'
     const lastWriters = new Map<string, Queued>()
     const chains = new Map<Queued, FormingChain>()
     for (const queued of all) {
       if (queued.state !== 'waiting') continue
       const keys = queued.keys.filter(isShared)
-      const follows = queued.follows.filter(isAwaited)
-      const earlier = [...follows, ...keys.flatMap((key) => lastWriters.get(key) ?? [])]
+      const earlier = keys.flatMap((key) => lastWriters.get(key) ?? [])
       const isMixed = slow && earlier.some((one) => slow.has(one) !== slow.has(queued))
       const mustWait = isMixed || keys.some((key) => taken.has(key))
       const chain = mustWait ? undefined : joined(queued, earlier, chains)
@@ -192,17 +165,6 @@ export class RoundQueue {
     const byRoot = Map.groupBy(chains, ([, chain]) => rootOf(chain))
     return Array.from(byRoot.values(), (members) => members.map(([queued]) => queued))
   }
-}
-
-/** Whether a successor of the transaction can be decided only in the same chain, or later. */
-export const isUndecided = ({ state }: Queued): boolean => state !== 'deciding' && state !== 'ended'
-
-/** The transactions that use a slow log, and their successors. */
-export function slowAmong(all: readonly Queued[], usesSlowLog: (queued: Queued) => boolean) {
-  const slow = new Set<Queued>()
-  for (const queued of all)
-    if (queued.follows.some((one) => slow.has(one)) || usesSlowLog(queued)) slow.add(queued)
-  return slow
 }
 
 /** A set of a union-find structure. Only the size and the weight of a root count. */

@@ -372,7 +372,7 @@ function decidedMember({ queued, local: parts, votes }: Attempt): DecidedMember 
     ackedUpTo,
     knownApplied,
     idempotent: operation.idempotent,
-    isSingleWrite: queued.singleWrite !== undefined,
+    isSingleWrite: false,
     votes
   }
 }

@@ -59,7 +59,7 @@ export interface StepDeps extends StepSender {
   verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void
 }
 
-/** Proposes a command of the coordinator, without waiting for any predecessors that it names. */
+/** Proposes a command of the coordinator. */
 export function submitAt(anchor: Anchor, command: Command, done: OutcomeCallback): void {
   let isAnswered = false
   let result: Result | undefined

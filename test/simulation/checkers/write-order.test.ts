@@ -9,6 +9,17 @@ const put = (revision: number): OrderedWrite => ({
 })
 const ABSENT: OrderedWrite = { operation: { type: 'delete', key }, result: { type: 'absent' } }
 const UNKNOWN: OrderedWrite = { ...ABSENT, result: 'unknown' }
+const counted = (value: number, isShared: boolean): OrderedWrite => ({
+  operation: { type: 'increment', key, by: 1 },
+  result: { type: 'counted', value, revision: value },
+  isShared
+})
+
+test('accepts shared increments in any order, but no other write among them', () => {
+  expect(checkWriteOrder([counted(2, true), counted(1, true), counted(3, false)])).toBeUndefined()
+  expect(checkWriteOrder([counted(2, true), counted(1, false)])).toContain('"counted 2"')
+  expect(checkWriteOrder([counted(1, true), counted(3, false), counted(2, true)])).toBeDefined()
+})
 
 test('accepts writes in order, and any effect of an unknown outcome', () => {
   expect(checkWriteOrder([ABSENT, put(1), { ...put(2), existed: true }])).toBeUndefined()

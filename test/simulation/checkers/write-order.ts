@@ -8,6 +8,8 @@ export interface OrderedWrite {
   readonly result: KeyResult | 'unknown'
   /** For a transaction with a condition: whether it found the key. */
   readonly existed?: boolean | undefined
+  /** Whether it belongs to a transaction that does nothing with the key but increment it. */
+  readonly isShared?: boolean | undefined
 }
 
 /**
@@ -19,7 +21,7 @@ export function checkWriteOrder(writes: readonly OrderedWrite[]): string | undef
   let value: string | undefined
   let isKnown = true
   let revision = 0
-  for (const [i, { operation, result, existed }] of writes.entries()) {
+  for (const [i, { operation, result, existed }] of inOrderOfEffect(writes)) {
     if (result === 'unknown') {
       isKnown = false
       continue
@@ -40,11 +42,24 @@ export function checkWriteOrder(writes: readonly OrderedWrite[]): string | undef
   return undefined
 }
 
+/** Consecutive shared increments may take effect in any order. Their revisions tell in which. */
+function inOrderOfEffect(writes: readonly OrderedWrite[]): (readonly [number, OrderedWrite])[] {
+  const steps: (readonly [number, OrderedWrite])[][] = []
+  for (const [i, write] of writes.entries()) {
+    if (write.isShared && writes[i - 1]?.isShared) steps.at(-1)?.push([i, write])
+    else steps.push([[i, write]])
+  }
+  const revisionOf = ({ result }: OrderedWrite): number =>
+    result !== 'unknown' && 'revision' in result ? result.revision : 0
+  return steps.flatMap((step) => step.sort(([, a], [, b]) => revisionOf(a) - revisionOf(b)))
+}
+
 function run(write: DataOperation, value: string | undefined) {
   if (write.type === 'put') return { result: 'written', value: utf8Text(write.value) }
   if (write.type === 'increment') {
     const sum = Number(value ?? 0) + write.by
     if (Number.isNaN(sum)) return { result: 'not-a-number', value }
+    if (sum > (write.max ?? sum)) return { result: 'out-of-bounds', value }
     return { result: `counted ${sum}`, value: String(sum) }
   }
   if (value === undefined) return { result: 'absent', value }

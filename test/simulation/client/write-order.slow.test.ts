@@ -2,7 +2,6 @@ import { queryObjects } from 'node:v8'
 import { expect, test } from 'vitest'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { KeyMesh, Lock } from '../../../src/client/api/api.ts'
-import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import {
   errorOf,
   keyIn,
@@ -104,20 +103,12 @@ test('a key that only an unused branch writes keeps its order', async () => {
   })
 })
 
-const PIPELINED: Record<string, (kv: KeyMesh, i: number) => Promise<{ revision: number }>> = {
-  puts: (kv, i) => kv.put('key', i),
-  'large puts': (kv, i) => kv.put('key', `${i}`.repeat(20_000)),
-  increments: (kv) => kv.increment('key'),
-  batches: async (kv, i) =>
-    (await kv.batch([{ put: `order:${i}`, value: i }, { increment: 'key' }]))[1]
-}
-
-test.each(Object.entries(PIPELINED))('64 %s of a key share round trips', async (_, write) => {
+test('64 batches that increment a key share a round trip', async () => {
   await runProgram('pipeline', ONE_LOG, async (program) => {
     const { clients, runtime } = program
     await moveAway(program, 200)
     const start = runtime.now()
-    expectRising(await Promise.all(upTo(64).map((i) => write(clients[0], i))))
+    await Promise.all(upTo(64).map((i) => clients[0].batch([orderOf(i), { increment: 'key' }])))
     expect(runtime.now() - start).toBeLessThan(400)
   })
 })
@@ -128,18 +119,19 @@ test('a write that fails does not stop the later ones', async () => {
     const calls = [kv.put('stock', 3), take(), take(), kv.put('stock', 0, { ifRevision: 0 })]
     const codes = Promise.all(calls.map(errorOf))
     expect(await kv.increment('stock', 10)).toMatchObject({ value: 11 })
-    expect((await codes).slice(2)).toMatchObject([{ code: 'out_of_bounds' }, { code: 'conflict' }])
+    const failures = (await codes).filter((error) => error instanceof Error)
+    expect(failures).toMatchObject([{ code: 'out_of_bounds' }, { code: 'conflict' }])
   })
 })
 
-test('the writes of a key keep their order and their pipelining across a failover', async () => {
+test('the writes of a key keep their order across a failover', async () => {
   await runProgram('failover', { logs: 1 }, async (program) => {
     const { cluster, clients, runtime } = program
     await moveAway(program, 100)
     const calls: Promise<{ value: number }>[] = []
     for (const node of cluster.nodes) {
       for (let i = 0; i < 200; i++) {
-        calls.push(clients[0].increment('key', 1, { timeout: 10_000 }))
+        calls.push(clients[0].increment('key', 1))
         if (i === 50) node.kill()
         await runtime.sleep(10)
       }
@@ -219,18 +211,17 @@ test('close waits for the writes that wait', async () => {
 test('a burst on one key is refused in part, and leaves no outcome unknown', async () => {
   await runProgram('burst', ONE_LOG, async (program) => {
     const [kv] = program.clients
-    await moveAway(program, 400)
+    await moveAway(program, 200)
     const calls = upTo(4_000).map(() => errorOf(kv.increment('key', 1, { timeout: 1_000 })))
     const errors = (await Promise.all(calls)).filter((error) => error instanceof Error)
     expect(new Set(errors.map((error) => Object(error).code))).toEqual(new Set(['overloaded']))
     expect(await kv.get('key')).toBe(4_000 - errors.length)
-    expect(errors.length).toBeLessThan(2_000)
   })
 })
 
 const SELL = [{ increment: 'stock', by: -1, min: 0 }] as const
 
-test.each(SHAPES)('refused writes of a key share round trips: %o', async (shape) => {
+test.each(SHAPES)('refused batches of a key share round trips: %o', async (shape) => {
   await runProgram('sold out', { ...ONE_NODE, ...shape }, async (program) => {
     const { clients, runtime } = program
     const [kv] = clients
@@ -238,36 +229,14 @@ test.each(SHAPES)('refused writes of a key share round trips: %o', async (shape)
     await moveAway(program, 20)
     const began = runtime.monotonic()
     const sales = upTo(500).map((i) => kv.batch([...SELL, { put: `order/${i}`, value: i }]))
-    const claims = upTo(500).map((value) =>
-      kv.txn({ if: [{ key: 'c', revision: 0 }], ops: [{ put: 'c', value }], else: [{ get: 'c' }] })
-    )
     const codes = await Promise.all(sales.map((sale) => sale.then(() => 'ok').catch((e) => e.code)))
-    expect(codes).toEqual(upTo(500).map((i) => (i <= 3 ? 'ok' : 'out_of_bounds')))
-    const [winner, ...others] = await Promise.all(claims)
-    expect(winner?.committed).toBe(true)
-    for (const other of others)
-      expect(other).toMatchObject({ failed: [0], results: [{ value: 1 }] })
+    expect(codes.sort()).toEqual(upTo(500).map((i) => (i <= 3 ? 'ok' : 'out_of_bounds')))
     expect(runtime.monotonic() - began).toBeLessThan(1_000)
   })
 })
 
-test.each(SHAPES)('a refusal ends only the writes that it would refuse: %o', async (shape) => {
-  await runProgram('mixed refusals', { ...ONE_NODE, ...shape }, async (program) => {
-    const [kv] = program.clients
-    const amounts = upTo(200).map((i) => [-5, -5, -1, -5, 3, -5, -5, -2, -4][i % 9] as number)
-    let stock = 0
-    const expected = amounts.map((by) => {
-      if (stock + by < 0) return `refused at ${stock}`
-      stock += by
-      return stock
-    })
-    const results = amounts.map((by) =>
-      kv.batch([{ increment: 'stock', by, min: 0 }]).then(
-        ([{ value }]) => value,
-        (error) => `refused at ${error.value}`
-      )
-    )
-    expect(await Promise.all(results)).toEqual(expected)
+test.each(SHAPES)('each condition sees the writes of all earlier calls: %o', async (shape) => {
+  await runProgram('flips', { ...ONE_NODE, ...shape }, async ({ clients: [kv] }) => {
     const steps = upTo(60).map((i) => i % 7 < 4)
     const flips = steps.map((exists) =>
       kv.txn({
@@ -280,19 +249,6 @@ test.each(SHAPES)('a refusal ends only the writes that it would refuse: %o', asy
   })
 })
 
-test('a refusal does not end a write that was made after the key had changed', async () => {
-  await runProgram('late refusal', ONE_LOG, async (program) => {
-    const { clients, runtime } = program
-    const [kv, other] = clients
-    await moveAway(program, 200)
-    const refused = errorOf(kv.batch(SELL))
-    await runtime.sleep(150)
-    await other.put('stock', 1)
-    expect(await kv.batch(SELL)).toMatchObject([{ value: 0 }])
-    expect(await refused).toMatchObject({ code: 'out_of_bounds' })
-  })
-})
-
 const THREE_LOGS = { logs: 3 }
 const [TOTAL, OTHER_TOTAL] = [keyIn(3, 'total'), keyIn(1, 'total')]
 const orderOf = (i: number) => ({ put: `order/${i}`, value: i })
@@ -301,76 +257,55 @@ const order = (kv: KeyMesh, i: number) => kv.batch([{ increment: TOTAL }, orderO
 
 type Call = (kv: KeyMesh, i: number, fence: Lock) => Promise<{ readonly revision?: number }>
 
-const ACROSS_LOGS: Record<string, Call> = {
-  increments: order,
-  puts: (kv, i) => kv.batch([{ put: TOTAL, value: i }, orderOf(i)]).then(first),
-  'increments of two counters': (kv, i) =>
+const SHARING: Record<string, Call> = {
+  'one counter': order,
+  'two counters': (kv, i) =>
     kv.batch([{ increment: TOTAL }, { increment: OTHER_TOTAL }, orderOf(i)]).then(first),
-  'fenced puts': (kv, i, fence) => kv.put(TOTAL, i, { fence }),
-  'batches and single writes': (kv, i) => (i % 3 === 0 ? kv.increment(TOTAL) : order(kv, i)),
-  'transactions that read': async (kv, i) => {
+  'a counter, and read other keys': async (kv, i) => {
     const outcome = await kv.txn({ ops: [{ increment: TOTAL }, { get: `price/${i}` }, orderOf(i)] })
     return outcome.committed ? outcome.results[0] : {}
   }
 }
 
-test.each(Object.entries(ACROSS_LOGS))('2,000 %s across logs are pipelined', async (_, write) => {
+test.each(Object.entries(SHARING))('2,000 transactions share %s', async (_, write) => {
   await runProgram('across logs', THREE_LOGS, async ({ clients: [kv], runtime }) => {
     const fence = await kv.lock(keyIn(1, 'lock'), { ttl: 60_000 })
     const start = runtime.now()
-    expectRising(await Promise.all(upTo(2_000).map((i) => write(kv, i, fence))))
+    await Promise.all(upTo(2_000).map((i) => write(kv, i, fence)))
     expect(runtime.now() - start).toBeLessThan(150)
     expect(await kv.get(TOTAL)).toBe(2_000)
   })
 })
 
-test('a touch waits at the anchor for the batch before it, and aborts no later one', async () => {
-  await runProgram('touches', THREE_LOGS, async ({ clients: [kv], cluster }) => {
-    const batch = (i: number) =>
-      kv.batch([{ increment: TOTAL }, { put: keyIn(1, `${i}`), value: i }])
-    await Promise.all(upTo(20).map(batch))
-    await Promise.all(upTo(20).flatMap((i) => [batch(i), kv.touch(TOTAL, 60_000)]))
-    const started = cluster.nodes.map(({ server }) => server?.transactions.counts.started ?? 0)
-    expect(started.reduce((sum, count) => sum + count)).toBe(40)
-  })
-})
+const EXCLUSIVE: Record<string, Call> = {
+  'batches that put one key': (kv, i) =>
+    kv.batch([{ put: TOTAL, value: i }, orderOf(i)]).then(first),
+  'fenced puts': (kv, i, fence) => kv.put(TOTAL, i, { fence }),
+  'batches between single writes': (kv, i) => (i % 2 === 0 ? kv.increment(TOTAL) : order(kv, i))
+}
 
-test('the pipeline resumes after each transaction whose condition fails', async () => {
-  await runProgram('conditions', THREE_LOGS, async ({ clients: [kv], runtime }) => {
-    const start = runtime.now()
-    const totals = upTo(1_000).map(async (i) => {
-      const condition = { key: `order/${i}`, exists: i % 100 === 0 }
-      const outcome = await kv.txn({ if: [condition], ops: [{ increment: TOTAL }, orderOf(i)] })
-      return outcome.committed ? [outcome.results[0].value] : []
-    })
-    expect((await Promise.all(totals)).flat()).toEqual(upTo(990))
-    expect(runtime.now() - start).toBeLessThan(600)
-  })
-})
-
-test('a transaction does not return what it has read ahead if that has changed', async () => {
-  await runProgram('read ahead', THREE_LOGS, async ({ clients: [kv] }) => {
-    const prices = upTo(20).map(async (value) => {
-      const change = kv.batch([{ increment: TOTAL }, { put: `price/${value}`, value }])
-      const read = kv.txn({ ops: [{ increment: TOTAL }, { get: `price/${value}` }] })
-      return (await Promise.all([change, read]))[1].results[1]
-    })
-    expect(await Promise.all(prices)).toMatchObject(upTo(20).map((value) => ({ value })))
+test.each(Object.entries(EXCLUSIVE))('500 %s outlast the default timeout', async (_, write) => {
+  await runProgram('across logs', THREE_LOGS, async ({ connect }) => {
+    const kv = await connect('hasty', 300)
+    const fence = await kv.lock(keyIn(1, 'lock'), { ttl: 60_000 })
+    expectRising(await Promise.all(upTo(500).map((i) => write(kv, i, fence))))
+    expect(await kv.get(TOTAL)).toBe(500)
   })
 })
 
 test('transactions across logs keep their order while leaders change', async () => {
   await runProgram('coordinators', THREE_LOGS, async ({ cluster, clients: [kv], runtime }) => {
-    const calls: Promise<{ value: number }>[] = []
+    const calls: Promise<{ revision: number }>[] = []
     for (const node of cluster.nodes) {
-      for (let i = 0; i < 300; i++) calls.push(order(kv, calls.length))
-      await runtime.sleep(4)
+      for (const i of upTo(50))
+        calls.push(kv.batch([{ put: TOTAL, value: i }, orderOf(i)]).then(first))
+      await runtime.sleep(20)
       node.kill()
       await Promise.all(calls)
       node.boot()
       await runtime.sleep(3_000)
     }
-    expect((await Promise.all(calls)).map(({ value }) => value)).toEqual(upTo(900))
+    expectRising(await Promise.all(calls))
   })
 })
 
@@ -415,10 +350,9 @@ test('progress on other keys does not prolong the writes of an unavailable key',
   })
 })
 
-/** Two shared keys in different logs make such transactions run one at a time. */
 const BOTH_TOTALS = [{ increment: TOTAL }, { increment: OTHER_TOTAL }] as const
 
-test('writes that wait are not sent when they are aborted with their predecessor', async () => {
+test('writes that wait are not sent when they are aborted with the one before', async () => {
   await runProgram('abort all', THREE_LOGS, async (program) => {
     const [kv] = program.clients
     await moveAway(program, 20)
@@ -434,22 +368,6 @@ test('writes that wait are not sent when they are aborted with their predecessor
   })
 })
 
-test('only the next transactions read ahead, and none after it is aborted', async () => {
-  await runProgram('bounded reads', THREE_LOGS, async (program) => {
-    const [kv] = program.clients
-    const { router } = program.cluster.clients[0] as SimulatedClient
-    await moveAway(program, 200)
-    const aborter = new AbortController()
-    const ops = [...BOTH_TOTALS, { get: 'catalog' }]
-    const calls = upTo(1_000).map(() => errorOf(kv.txn({ ops }, { signal: aborter.signal })))
-    expect(router.inFlight).toBeGreaterThan(10)
-    expect(router.inFlight).toBeLessThan(100)
-    aborter.abort('enough')
-    expect(new Set(await Promise.all(calls))).toEqual(new Set(['enough']))
-    expect(router.inFlight).toBe(0)
-  })
-})
-
 test('a steady stream of writes to one key does not retain those that have ended', async () => {
   await runProgram('stream', ONE_LOG, async (program) => {
     const [kv] = program.clients
@@ -458,7 +376,7 @@ test('a steady stream of writes to one key does not retain those that have ended
     let last: Promise<unknown> | undefined
     for (let i = 0; i < 500; i++) {
       last = kv.put('key', i, { signal: new AbortController().signal })
-      await program.runtime.sleep(2)
+      await program.runtime.sleep(i % 10 === 0 ? 250 : 0)
     }
     expect(queryObjects(AbortSignal, { format: 'count' }) - before).toBeLessThan(50)
     await last

@@ -36,7 +36,6 @@ const times = <T>(length: number, make: (i: number) => T): T[] =>
   Array.from({ length }, (_, i) => make(i))
 const adding = (key: string): TransactionStep => ({ type: 'increment', key: utf8(key), by: 1 })
 
-/** Unlike batches, these are not ordered within their client. */
 const add = (kv: KeyMesh, keys: readonly string[], timeout = 5_000): Promise<void> =>
   kv.transaction(
     (tx) => {
@@ -214,7 +213,7 @@ test('undo tells the members of a chain apart, and its single writes too', async
   })
 })
 
-test('pipelined batches and single writes run in order while logs split and merge', async () => {
+test('batches and single writes run in order while logs split and merge', async () => {
   await runProgram('pipeline', { logs: 2, history: FULL_HISTORY }, async (program) => {
     const { clients, runtime } = program
     const [kv] = clients
@@ -235,10 +234,12 @@ test('pipelined batches and single writes run in order while logs split and merg
       const fails = sums.some((sum) => sum < 0)
       for (const [j, key] of fails ? [] : keys.entries()) model.set(key, sums[j] as number)
       expected.push(fails ? { code: 'out_of_bounds' } : sums.map((value) => ({ value })))
+      // Without a common key that they write in another way, the batches would have no order.
+      const ops = [{ delete: 'turn' }, ...keys.map((increment) => ({ increment, by, min: 0 }))]
       const call =
         keys.length === 1
           ? Promise.all(keys.map((key) => kv.increment(key, by, { min: 0 })))
-          : kv.batch(keys.map((increment) => ({ increment, by, min: 0 })))
+          : kv.batch(ops).then((results) => results.slice(1))
       outcomes.push(call.catch((error: unknown) => error))
       if (below(8) === 0) await runtime.sleep(below(200))
     }

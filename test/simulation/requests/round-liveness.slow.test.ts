@@ -4,7 +4,7 @@ import { hasCode } from '../../../src/client/index.ts'
 import { scaled } from '../../scale.ts'
 import { runProgram } from '../../support/simulation/program.ts'
 
-// The waits for keys, for predecessors and for rounds must never form a cycle.
+// The waits for keys, for earlier writes and for rounds must never form a cycle.
 
 const SEEDS = Array.from({ length: scaled(3, 60) }, (_, seed) => seed)
 const SHAPE = { partitions: 8, logs: 3, clients: 3 }

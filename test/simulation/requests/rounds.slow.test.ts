@@ -28,7 +28,6 @@ type Order = (kv: KeyMesh, i: number) => Promise<unknown>
 const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i + 1)
 const stockOf = (i: number): string => STOCKS[i % STOCKS.length] as string
 
-/** Unlike batches, these are not ordered within their client. */
 const withoutReads = (kv: KeyMesh, write: (tx: Tx<unknown>) => void): Promise<void> =>
   kv.transaction((tx) => Promise.resolve(write(tx)))
 
@@ -164,7 +163,7 @@ test('a round during which its node was suspended does not delay the next', asyn
   })
 })
 
-test('the ordered batches of a client recover from an abort', async () => {
+test('refused batches do not slow the others', async () => {
   await runProgram('chains', SHAPE, async (program) => {
     const order: Order = async (kv, i) => {
       const overdraft = [{ increment: TOTAL }, { increment: `balance/${i}`, by: -1, min: 0 }]
@@ -172,22 +171,6 @@ test('the ordered batches of a client recover from an abort', async () => {
       await inBatch(kv, i)
     }
     expect(await shop(program, 900, order)).toBeLessThan(600)
-  })
-})
-
-test('the batches that follow an aborted one waste no rounds', async () => {
-  await runProgram('followers', SHAPE, async (program) => {
-    const [kv] = program.clients
-    await inBatch(kv, 0)
-    const overdraft = [{ increment: TOTAL }, { increment: keyIn(2, 'balance'), by: -1, min: 0 }]
-    const calls: Promise<unknown>[] = [errorOf(kv.batch(overdraft))]
-    for (const i of upTo(40)) {
-      calls.push(inBatch(kv, i))
-      await program.runtime.sleep(1)
-    }
-    await Promise.all(calls)
-    expect(await kv.get(TOTAL)).toBe(41)
-    expect(roundsOf(program)).toBeLessThan(9)
   })
 })
 

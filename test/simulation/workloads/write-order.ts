@@ -112,10 +112,14 @@ export class WriteOrderWorkload implements Workload {
     const writes = transaction
       ? possibleWrites(transaction)
       : [this.#drawWrite(this.#workers.oneOf(keys), true)]
+    const marked = (it: OrderedWrite): OrderedWrite => ({
+      ...it,
+      isShared: transaction && onlyIncrements(transaction, it.operation.key)
+    })
     // The process may die before the outcome.
-    const index = effects.push(unknown(writes)) - 1
+    const index = effects.push(unknown(writes).map(marked)) - 1
     const done: Done = (known) => {
-      effects[index] = known
+      effects[index] = known.map(marked)
       series.unfinished--
     }
     this.#workers.calls++
@@ -146,6 +150,7 @@ export class WriteOrderWorkload implements Workload {
   #drawWrite(key: Uint8Array, isSingle: boolean): DataOperation {
     const { random } = this.#workers
     const drawn = random.below(12)
+    if (drawn < 1) return { type: 'increment', key, by: 2, max: random.below(6) }
     if (drawn < 5) return { type: 'increment', key, by: 1 + random.below(3) }
     if (drawn < 7) return { type: 'delete', key }
     if (drawn < 8 && isSingle) return { type: 'touch', key }
@@ -184,6 +189,10 @@ const possibleWrites = ({ writes, condition }: Transaction): readonly DataOperat
   ...writes,
   ...(condition?.otherwise ?? [])
 ]
+
+const onlyIncrements = (transaction: Transaction, key: Uint8Array): boolean =>
+  key !== transaction.condition?.key &&
+  possibleWrites(transaction).every((it) => it.key !== key || it.type === 'increment')
 
 const unknown = (writes: readonly DataOperation[]): readonly OrderedWrite[] =>
   writes.map((operation) => ({ operation, result: 'unknown' }))

@@ -229,8 +229,6 @@ const TRANSACTED: Codec<{ readonly type: 'transacted'; readonly votes: readonly 
   read: (reader) => ({ type: 'transacted', votes: VOTES.read(reader) })
 }
 
-const ABORTED = 13
-
 /**
  * What a step of a round has done with a member: its votes if its chain has passed, or why it has
  * failed. Undefined if only other members of its chain have failed.
@@ -256,7 +254,7 @@ const TRANSACTION_RESULTS = {
   /** The whole transaction is committed. One vote for each part, in the order of the parts. */
   transacted: TRANSACTED,
   /** The transaction changed nothing, and never will under this sequence number. */
-  aborted: variant(ABORTED, { why: ABORT_REASON }),
+  aborted: variant(13, { why: ABORT_REASON }),
   /** One ballot for each member of a round's PREPARE or DECIDE. Its session stores none of them. */
   voted: variant(26, { ballots: list(ROUND_MEMBERS_MAX, BALLOT) }),
   /** Only whether the transaction committed, without its results or abort reason. */
@@ -273,8 +271,6 @@ const TRANSACTION_RESULTS = {
     responseData: bytes(TRANSACTION_BYTES_MAX)
   })
 }
-
-export const isAbort = (encoded: Uint8Array): boolean => encoded[0] === ABORTED
 
 /** The result of a command. The session stores the result until the client acknowledges it. */
 export type Result = ValueOf<typeof RESULT>

@@ -30,7 +30,7 @@ export interface DecidedMember extends Member {
   readonly ackedUpTo: number
   readonly knownApplied: number
   readonly idempotent: IdempotentTransaction | undefined
-  /** Whether its client has sent a put, delete or increment, and so expects the result of that. */
+  /** Only in the entries of 0.6.0: its client has sent a single write, and expects that result. */
   readonly isSingleWrite: boolean
   /** Those of its prepared parts. */
   readonly votes: readonly Vote[]

@@ -17,7 +17,7 @@ import type {
   Transacted
 } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
-import type { KeyModes } from './key-queues.ts'
+import type { KeyModes } from '../order/key-table.ts'
 import { type OnReady, TransactionRetries } from './transaction-retries.ts'
 import {
   distinct,

@@ -15,7 +15,7 @@ import {
 import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
 import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
 import type { ObservedGroup } from '../../routing/calls/types.ts'
-import type { AccessMode, KeyModes } from './key-queues.ts'
+import type { AccessMode, KeyModes } from '../order/key-table.ts'
 
 /**
  * Steps run in order, and each sees the writes of the earlier ones. They have no `ifRevision`, and
@@ -35,8 +35,6 @@ export type KeyCondition = Condition & KeyCheck
 
 /** Atomically runs `steps` if all conditions hold, and `otherwise` if not. */
 export interface TransactionRequest {
-  /** The keys of the gets, if they were read ahead. Requires: it writes, and has no conditions. */
-  readonly reads?: ReadSet | undefined
   readonly if: readonly Condition[]
   readonly steps: readonly TransactionStep[]
   readonly otherwise: readonly TransactionStep[]

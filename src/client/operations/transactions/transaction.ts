@@ -42,7 +42,6 @@ import {
   toReadSet,
   validateReads
 } from './consistent-get.ts'
-import type { KeyModes } from './key-queues.ts'
 import {
   encodeStoredReads,
   type Rejection,
@@ -141,16 +140,12 @@ class TransactionRunner {
    * exclusively, the attempt queues first.
    */
   start(): void {
-    const { steps, reads } = this.#request
+    const { steps, isFencedWrite } = this.#request
     const isBlind = writesOf(steps).length > 0 && readsOf(steps).length === 0
-    const run = (): void => {
-      if (reads !== undefined) this.#decide(reads, new Set())
-      else if (isBlind) this.#commitBlind()
-      else this.#readKeys()
-    }
-    const firstModes = (): KeyModes => sharedModes([...this.#keys, ...this.#writtenKeys])
-    if (!this.#request.isFencedWrite && this.#loop.mustQueue(firstModes))
-      this.#loop.acquireKeys(firstModes(), this.#orFail(run))
+    const run = (): void => (isBlind ? this.#commitBlind() : this.#readKeys())
+    const modes = sharedModes([...this.#keys, ...this.#writtenKeys])
+    if (!isFencedWrite && this.#loop.mustQueue(modes))
+      this.#loop.acquireKeys(modes, this.#orFail(run))
     else run()
   }
 

@@ -160,7 +160,6 @@ export function newCall(
     plan: undefined,
     body: rule.encode(operation),
     ticket: undefined,
-    followed: undefined,
     copies: [],
     followerCopy: undefined,
     inDoubt: false,

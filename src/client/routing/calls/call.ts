@@ -31,8 +31,6 @@ export const QUEUED_TOO_LONG = failure(
   'overloaded',
   `the call waited too long behind other calls of this client. ${BURST_ADVICE}`
 )
-/** Ends a call that has named predecessors and was aborted. No user sees it; see `CallOrder`. */
-export const OUT_OF_ORDER = failure('unavailable', 'the write came before an earlier one')
 
 export interface SentRequest {
   readonly id: number
@@ -90,8 +88,6 @@ export interface Call extends TimerEntry {
   body: Uint8Array | undefined
   /** The session and sequence number. Set when a mutation is first sent. */
   ticket: Ticket | undefined
-  /** If the command names predecessors: their tickets, which it keeps live. */
-  followed: Ticket[] | undefined
   copies: SentRequest[]
   /** The first request of a strong get, if it went to a follower. Later ones go to the leader. */
   followerCopy: SentRequest | undefined

@@ -6,7 +6,6 @@ import {
   type Lost
 } from '../../../base/protocol/commands/lock.ts'
 import {
-  isAbort,
   type KeyResult,
   RESULT,
   type Result,
@@ -24,7 +23,7 @@ import {
   type ObservedExpiry
 } from '../../../base/protocol/reads/read.ts'
 import { SCAN_PAGE, type ScanEntry, type ScanPage } from '../../../base/protocol/reads/scan.ts'
-import { type Call, consistencyOf, type GroupRoute, minAppliedOf, OUT_OF_ORDER } from './call.ts'
+import { type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.ts'
 import { causeOf, groupOf, resultsOf } from './transaction-plan.ts'
 import type { CallOf, CallOutcome, ObservedGroup, ScannedGroup } from './types.ts'
 
@@ -32,10 +31,8 @@ export const decodeResult = (body: Uint8Array): Result => RESULT.decode(body)
 
 export function readMutation(
   { applied, body }: Reply,
-  { group }: GroupRoute,
-  { followed }: Call
+  { group }: GroupRoute
 ): CallOutcome<'mutate'> {
-  if (followed !== undefined && isAbort(body)) return { ok: false, failure: OUT_OF_ORDER }
   const result = STORED_RESULT.decode(body)
   if (result.type === 'known') throw new Malformed('a write got the result of a transaction')
   return { ok: true, kind: 'mutate', result, group, applied }
@@ -189,7 +186,6 @@ export function readTransaction(
       return { ok: true, kind: 'transact', id, decision, groups }
     }
     case 'aborted': {
-      if (call.followed !== undefined) return { ok: false, failure: OUT_OF_ORDER }
       const decision = { type: 'aborted', why: causeOf(call.plan, result.why) } as const
       return { ok: true, kind: 'transact', id, decision, groups: [anchor] }
     }

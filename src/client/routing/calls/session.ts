@@ -1,15 +1,13 @@
 import type { Random } from '../../../base/platform/random.ts'
 import { type GroupId, hex, type SessionId } from '../../../base/protocol/ids.ts'
 
-/** The sequence number of one mutation. It is live while it has users. */
+/** The sequence number of one mutation. It is live until `Session.end`. */
 export interface Ticket {
   readonly session: Session
   readonly seq: number
   readonly groups: readonly GroupId[]
   /** Up to this sequence number, the session has no unfinished mutation in any of `groups`. */
   readonly ackedUpTo: number
-  /** The mutation itself, and those that need its result because they name it as a predecessor. */
-  users: number
 }
 
 interface LastCommand {
@@ -62,7 +60,7 @@ export class Session {
       else live.add(seq)
       ackedUpTo = Math.min(ackedUpTo, this.#ackedIn(group))
     }
-    return { session: this, seq, groups, ackedUpTo, users: 1 }
+    return { session: this, seq, groups, ackedUpTo }
   }
 
   /**
@@ -78,9 +76,8 @@ export class Session {
     return knownApplied
   }
 
-  /** Ends one use of the ticket. That user must not send its mutation again. */
+  /** The mutation must not be sent again. */
   end(ticket: Ticket): void {
-    if (--ticket.users > 0) return
     for (const group of ticket.groups) this.#live.get(group)?.delete(ticket.seq)
   }
 

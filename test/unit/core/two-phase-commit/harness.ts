@@ -163,7 +163,7 @@ export class Harness {
     if (known !== undefined) return done(outcomeOf(anchor.state, known))
     const repeatsUntil = this.#process.clock.monotonic() + REPEAT_MS
     const arrival = { anchor, command, repeatsUntil, deadline: Infinity, hasLocks: false }
-    rounds.add({ ...arrival, singleWrite: undefined }, done)
+    rounds.add(arrival, done)
   }
 
   /** Removes and returns the first matching command in flight. */

@@ -1,6 +1,6 @@
 import type { Check } from '../../../../base/protocol/commit/transaction.ts'
 import type { Failure } from '../../../../base/protocol/errors.ts'
-import type { KeyModes } from '../../../../client/operations/transactions/key-queues.ts'
+import type { KeyModes } from '../../../../client/operations/order/key-table.ts'
 import {
   type OnReady,
   TransactionRetries

@@ -1,43 +1,41 @@
 import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
+import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import {
   type AccessMode,
   type KeyModes,
-  KeyQueues,
-  type QueueSlot
-} from '../../../../../src/client/operations/transactions/key-queues.ts'
+  KeyTable,
+  type Turn
+} from '../../../../src/client/operations/order/key-table.ts'
+import { takeHandedOver } from '../../../../src/client/operations/transactions/hand-over.ts'
 
 interface Waiter {
   readonly modes: KeyModes
-  slot: QueueSlot
+  readonly leave: () => void
   isGranted: boolean
   isReleased: boolean
 }
 
 function acquire(
-  queues: KeyQueues,
-  modes: Record<string, AccessMode>,
+  queues: KeyTable,
+  byName: Record<string, AccessMode>,
   onGranted = (_: Waiter): void => {}
 ) {
-  const waiter: Waiter = {
-    modes: new Map(Object.entries(modes)),
-    slot: { isGranted: false, ticket: 0, release: () => {} },
-    isGranted: false,
-    isReleased: false
-  }
-  waiter.slot = queues.acquire(waiter.modes, () => {
+  const modes = new Map(Object.entries(byName))
+  const turn = queues.requestTurn(modes, () => {
     // Called once, after the grant, and never after the release.
-    expect(waiter).toMatchObject({ isGranted: false, isReleased: false, slot: { isGranted: true } })
+    expect([waiter.isGranted, waiter.isReleased, turn.missing]).toEqual([false, false, 0])
     waiter.isGranted = true
     onGranted(waiter)
   })
-  waiter.isGranted = waiter.slot.isGranted
+  const leave = (): void => queues.leave(turn)
+  const waiter: Waiter = { modes, leave, isGranted: turn.missing === 0, isReleased: false }
   return waiter
 }
 
 function release(waiter: Waiter): void {
   waiter.isReleased = true
-  waiter.slot.release()
+  waiter.leave()
 }
 
 const conflict = (a: Waiter, b: Waiter): boolean =>
@@ -47,7 +45,7 @@ const conflict = (a: Waiter, b: Waiter): boolean =>
   })
 
 test('grants are FIFO: exclusive waiters alone, shared waiters together', () => {
-  const queues = new KeyQueues()
+  const queues = new KeyTable()
   const first = acquire(queues, { a: 'shared' })
   const second = acquire(queues, { a: 'shared', b: 'exclusive' })
   const writer = acquire(queues, { a: 'exclusive' })
@@ -67,7 +65,7 @@ test('grants are FIFO: exclusive waiters alone, shared waiters together', () => 
   release(first)
   expect([writer.isGranted, lateReader.isGranted]).toEqual([true, false])
   release(writer)
-  writer.slot.release()
+  writer.leave()
   expect(lateReader.isGranted).toBe(true)
   release(lateReader)
   release(elsewhere)
@@ -75,7 +73,7 @@ test('grants are FIFO: exclusive waiters alone, shared waiters together', () => 
 })
 
 test('a cancelled waiter unblocks the waiters behind it', () => {
-  const queues = new KeyQueues()
+  const queues = new KeyTable()
   const reader = acquire(queues, { a: 'shared' })
   const writer = acquire(queues, { a: 'exclusive', b: 'exclusive' })
   const behind = acquire(queues, { a: 'shared' })
@@ -88,7 +86,7 @@ test('a cancelled waiter unblocks the waiters behind it', () => {
 })
 
 test('10,000 synchronous releases do not overflow the stack', () => {
-  const queues = new KeyQueues()
+  const queues = new KeyTable()
   const order: number[] = []
   const first = acquire(queues, { a: 'exclusive' })
   for (let i = 0; i < 10_000; i++) {
@@ -102,18 +100,12 @@ test('10,000 synchronous releases do not overflow the stack', () => {
   expect(queues.size).toBe(0)
 })
 
-test('a waiter beyond the limit proceeds without queueing', () => {
-  const queues = new KeyQueues(1)
-  const first = acquire(queues, { a: 'exclusive' })
-  const waiting = acquire(queues, { a: 'exclusive' })
-  const overflow = acquire(queues, { a: 'exclusive' })
-  expect([waiting.isGranted, overflow.isGranted]).toEqual([false, true])
-  release(overflow)
-  expect(waiting.isGranted).toBe(false)
-  release(first)
-  expect(waiting.isGranted).toBe(true)
-  release(waiting)
-  expect(queues.size).toBe(0)
+test('what is known of a busy key outlasts its queues', () => {
+  const queues = new KeyTable()
+  const waiter = acquire(queues, { busy: 'shared', quiet: 'shared' })
+  queues.remember('busy').score = 8
+  release(waiter)
+  expect([queues.size, queues.find('busy')?.score, queues.find('quiet')]).toEqual([0, 8, undefined])
 })
 
 const mode = fc.constantFrom<AccessMode>('exclusive', 'shared')
@@ -122,7 +114,7 @@ const events = fc.array(fc.oneof(fc.record({ enter: modes }), fc.record({ leave:
   maxLength: 60
 })
 
-function check(queues: KeyQueues, waiters: readonly Waiter[]): void {
+function check(queues: KeyTable, waiters: readonly Waiter[]): void {
   const active = waiters.filter(({ isReleased }) => !isReleased)
   for (const [i, waiter] of active.entries()) {
     const earlier = active.slice(0, i).filter((other) => conflict(other, waiter))
@@ -133,7 +125,7 @@ function check(queues: KeyQueues, waiters: readonly Waiter[]): void {
 
 test('a waiter is granted exactly when no earlier waiter conflicts with it', async () => {
   const property = fc.property(events, (list) => {
-    const queues = new KeyQueues()
+    const queues = new KeyTable()
     const waiters: Waiter[] = []
     for (const event of list) {
       const active = waiters.filter(({ isReleased }) => !isReleased)
@@ -151,13 +143,13 @@ test.each([
   ['before', 2, true],
   ['after', 1, false]
 ])('a write and a transaction that queued %s it was sent', (_, sentAfter, isHandedOver) => {
-  const queues = new KeyQueues()
-  const acquire = (): QueueSlot => queues.acquire(new Map([['k', 'exclusive']]), () => {})
-  const [writer, next] = [acquire(), acquire()]
-  const record = { value: Uint8Array.of(1), revision: 7 }
-  const write = { writer, record, group: 1, applied: 1, sentAfter }
-  queues.setLastWrite('k', write)
-  writer.release()
-  expect(queues.takeLastWrite('k', next)).toBe(isHandedOver ? write : undefined)
-  expect(queues.takeLastWrite('k', next)).toBeUndefined()
+  const queues = new KeyTable()
+  const request = (): Turn => queues.requestTurn(new Map([['k', 'exclusive']]), () => {})
+  const [writer, next] = [request(), request()]
+  const read = { record: { value: Uint8Array.of(1), revision: 7 }, group: 1, applied: 1 }
+  const key = utf8('k')
+  queues.remember('k').lastWrite = { ...read, writer, sentAfter }
+  queues.leave(writer)
+  expect(takeHandedOver(queues, next, key)).toEqual(isHandedOver ? { key, ...read } : undefined)
+  expect(takeHandedOver(queues, next, key)).toBeUndefined()
 })
