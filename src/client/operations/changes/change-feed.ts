@@ -1,11 +1,12 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, spawn } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
-import { afterFirstMap } from '../first-map.ts'
-import { type MomentOutcome, resolveMoment } from '../moments/history-range.ts'
+import { knownMap } from '../first-map.ts'
+import { findMoment } from '../moments/history-range.ts'
 import { type At, foreignTagOfMoment, formatMomentCursor } from '../moments/moment-cursor.ts'
 import { refuseForeignCursor } from '../watches/foreign-cursor.ts'
 import { NO_CURSOR, type OpenWatch } from '../watches/initial-watcher.ts'
@@ -64,7 +65,6 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   #isComplete = false
   #mustLoad: boolean
   #stopStart: Cancel = () => {}
-  #stopEnd: Cancel = () => {}
   #stopNotice: Cancel | undefined
 
   /** `onReadable` signals that an item or a failure may be available. */
@@ -97,35 +97,9 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   }
 
   start(): void {
-    const { map } = this.#context.view ?? {}
-    if (map === undefined) {
-      const fail = (failed: Failure): void => this.restarts.onLost(failed)
-      this.#stopStart = afterFirstMap(this.#context, this.#spec.timeoutMs, () => this.start(), fail)
-      return
-    }
-    this.#map = map
-    const spec = { ...this.#spec, groups: this.#spec.groupsOf(map.settings.partitions) }
-    const from = this.#stamp === 0 ? spec.from : this.#cursor
-    const tag = this.#mustLoad ? undefined : foreignTagOfMoment(from, map.clusterId)
-    if (tag !== undefined && !spec.initial) {
-      const cursor = { tag, group: spec.groups[0] as GroupId, timeoutMs: spec.timeoutMs }
-      this.#stopStart = refuseForeignCursor(this.#context, cursor, (failed) =>
-        this.restarts.onLost(failed)
-      )
-      return
-    }
-    // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
-    this.#mustLoad ||= tag !== undefined
-    const query = { ...spec, map, at: this.#mustLoad ? undefined : from }
-    this.#stopStart = resolveMoment(this.#context, query, (outcome) => {
-      if (this.restarts.isClosed) return
-      if (!outcome.ok) return this.restarts.onLost(outcome.failure)
-      this.#stamp = outcome.stamp
-      if (spec.until === undefined || this.#upTo !== undefined) return this.#merge(spec.groups)
-      this.#stopEnd = resolveMoment(this.#context, { ...query, at: spec.until }, (end) =>
-        this.#onEndResolved(end, spec.groups)
-      )
-    })
+    this.#stopStart = spawn(this.#findStart(), (failed) =>
+      failed === undefined ? this.#merge() : this.restarts.onLost(failed)
+    )
   }
 
   take(): FeedItem | undefined {
@@ -150,7 +124,6 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
   close(): void {
     this.restarts.close()
     this.#stopStart()
-    this.#stopEnd()
     this.#endRun()
     this.#stopNotice?.()
   }
@@ -159,18 +132,38 @@ export class ChangeFeed implements OpenWatch<FeedItem> {
     return this.#mustLoad ? NO_CURSOR : formatMomentCursor(this.#map, this.#stamp)
   }
 
-  #onEndResolved(end: MomentOutcome, groups: readonly GroupId[]): void {
-    if (this.restarts.isClosed) return
+  /** Finds the stamps at which the feed starts and ends. */
+  *#findStart(): Coroutine<Failure | undefined> {
+    const { timeoutMs, groupsOf, initial, until } = this.#spec
+    const known = yield* knownMap(this.#context, timeoutMs)
+    if (!known.ok) return known.failure
+    const { map } = known
+    this.#map = map
+    const groups = groupsOf(map.settings.partitions)
+    const from = this.#stamp === 0 ? this.#spec.from : this.#cursor
+    const tag = this.#mustLoad ? undefined : foreignTagOfMoment(from, map.clusterId)
+    if (tag !== undefined && !initial) {
+      const cursor = { tag, group: groups[0] as GroupId, timeoutMs }
+      return yield* refuseForeignCursor(this.#context, cursor)
+    }
+    // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
+    this.#mustLoad ||= tag !== undefined
+    const query = { map, groups, timeoutMs, at: this.#mustLoad ? undefined : from }
+    const start = yield* findMoment(this.#context, query)
+    if (!start.ok) return start.failure
+    this.#stamp = start.stamp
+    if (until === undefined || this.#upTo !== undefined) return undefined
+    const end = yield* findMoment(this.#context, { ...query, at: until })
     // The history has the start, so a moment that is too old lies before it.
-    const isBeforeStart = end.ok ? end.stamp < this.#stamp : end.failure.code === 'compacted'
-    if (isBeforeStart) return this.restarts.onLost(ENDS_BEFORE_START)
-    if (!end.ok)
-      return this.restarts.onLost({ ...end.failure, message: `until: ${end.failure.message}` })
+    if (end.ok ? end.stamp < start.stamp : end.failure.code === 'compacted')
+      return ENDS_BEFORE_START
+    if (!end.ok) return { ...end.failure, message: `until: ${end.failure.message}` }
     this.#upTo = end.stamp
-    this.#merge(groups)
+    return undefined
   }
 
-  #merge(groups: readonly GroupId[]): void {
+  #merge(): void {
+    const groups = this.#spec.groupsOf(this.#map.settings.partitions)
     const spec = { ...this.#spec, groups, since: this.#stamp, upTo: this.#upTo }
     const merger = new ChangeMerger(this.#context, spec, this.#notify)
     this.#run = { merger, phase: 'starting' }

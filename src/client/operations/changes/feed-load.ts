@@ -1,9 +1,10 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { spawn } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
-import { readHistoryRange } from '../moments/history-range.ts'
+import { fetchRange } from '../moments/history-range.ts'
 import { nameOfKey } from '../transactions/transaction-steps.ts'
 import {
   type LoadHandlers,
@@ -45,7 +46,6 @@ export class FeedLoad {
   readonly #loader: RangeLoader
   #chunk: Chunk
   #stopRead: Cancel = () => {}
-  #isClosed = false
 
   constructor(
     context: WatchContext,
@@ -88,7 +88,6 @@ export class FeedLoad {
   }
 
   close(): void {
-    this.#isClosed = true
     this.#stopRead()
     this.#loader.close()
   }
@@ -116,8 +115,7 @@ export class FeedLoad {
   #readEnd(chunk: Chunk): void {
     chunk.end = Infinity
     const query = { ...this.#spec, groups: [...chunk.groups] }
-    this.#stopRead = readHistoryRange(this.#context, query, (outcome) => {
-      if (this.#isClosed) return
+    this.#stopRead = spawn(fetchRange(this.#context, query), (outcome) => {
       chunk.end = outcome.ok ? outcome.range.now : undefined
       if (!outcome.ok) return this.#loader.fail(outcome.failure)
       this.#merger.closeUpTo(outcome.range.now)

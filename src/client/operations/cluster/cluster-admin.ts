@@ -1,8 +1,10 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, suspend, Task } from '../../../base/platform/coroutine.ts'
 import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster/operation.ts'
 import { type Code, type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { RequestOptions } from '../../routing/calls/types.ts'
+import { request } from '../requests.ts'
 import { type AdminContext, awaitHistorySettings } from './history-status.ts'
 
 const STATUS_UNKNOWN = markRepeatable(
@@ -48,37 +50,39 @@ export function changeCluster(
   options: RequestOptions,
   done: (outcome: PlacementStatusOutcome) => void
 ): Cancel {
-  const operation = { type: 'change-cluster', change } as const
-  const mutation = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
+  const task = new Task(applyChange(context, change, options), done)
+  task.start()
+  return () => task.interrupt()
+}
+
+function* applyChange(
+  context: AdminContext,
+  change: OperatorChange,
+  options: RequestOptions
+): Coroutine<PlacementStatusOutcome> {
   const deadline = context.clock.monotonic() + options.timeoutMs
-  const remainingOptions = (): RequestOptions => {
-    return { ...options, timeoutMs: Math.max(1, deadline - context.clock.monotonic()) }
-  }
-  let cancel: Cancel = () => {}
-  const fetchStatus = (): void => {
-    cancel = fetchPlacementStatus(context, remainingOptions(), (outcome) => {
-      if (!outcome.ok) return done({ ok: false, failure: STATUS_UNKNOWN })
-      if (change.type !== 'set' || change.settings.historyMs === undefined) return done(outcome)
-      const { map } = outcome.placement.view
-      cancel = awaitHistorySettings(context, map, remainingOptions().timeoutMs, (areInEffect) =>
-        done(areInEffect ? outcome : { ok: false, failure: HISTORY_PENDING })
-      )
-    })
-  }
-  const sendChange = (): void => {
-    cancel = context.call(mutation, remainingOptions(), (outcome) => {
-      if (!outcome.ok) done({ ok: false, failure: markRepeatable(outcome.failure) })
-      else if (outcome.result.type === 'refused') {
-        done({ ok: false, failure: parseRejection(outcome.result.reason) })
-      } else fetchStatus()
-    })
-  }
+  const remainingMs = (): number => Math.max(1, deadline - context.clock.monotonic())
+  const remaining = (): RequestOptions => ({ ...options, timeoutMs: remainingMs() })
   if (change.type === 'upgrade') {
-    cancel = fetchPlacementStatus(context, options, (outcome) =>
-      outcome.ok ? sendChange() : done(outcome)
-    )
-  } else sendChange()
-  return () => cancel()
+    const before = yield* request(context, { kind: 'prospect' }, options)
+    if (!before.ok) return before
+  }
+  const operation = { type: 'change-cluster', change } as const
+  const sent = yield* request(
+    context,
+    { kind: 'mutate', group: SYSTEM_GROUP, operation },
+    remaining()
+  )
+  if (!sent.ok) return { ok: false, failure: markRepeatable(sent.failure) }
+  if (sent.result.type === 'refused')
+    return { ok: false, failure: parseRejection(sent.result.reason) }
+  const after = yield* request(context, { kind: 'prospect' }, remaining())
+  if (!after.ok) return { ok: false, failure: STATUS_UNKNOWN }
+  if (change.type !== 'set' || change.settings.historyMs === undefined) return after
+  const areInEffect = yield* suspend<boolean>((done) =>
+    awaitHistorySettings(context, after.placement.view.map, remainingMs(), done)
+  )
+  return areInEffect ? after : { ok: false, failure: HISTORY_PENDING }
 }
 
 export function fetchPlacementStatus(

@@ -1,4 +1,5 @@
 import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
+import { type Coroutine, sleep, spawn, Task } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { HistoryStatus } from '../../../base/protocol/history/status.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
@@ -16,17 +17,18 @@ const RETRY_MS = 50
  */
 export function readHistoryStatus(
   context: Pick<AdminContext, 'call'>,
-  { settings }: ClusterMap,
+  map: ClusterMap,
   timeoutMs: number,
   done: (status: HistoryStatus | undefined) => void
 ): Cancel {
-  const calls = allGroups(settings.partitions).map(
-    (group) => ({ kind: 'history-status', group }) as const
-  )
-  return callAll<'history-status'>(context, calls, timeoutMs, (outcomes) => {
-    const all = outcomes.flatMap((outcome) => (outcome.ok ? outcome.status : []))
-    done(all.length === outcomes.length ? all.reduce(combine) : undefined)
-  })
+  return spawn(fetchStatus(context, map, timeoutMs), done)
+}
+
+function* fetchStatus(context: Pick<AdminContext, 'call'>, map: ClusterMap, timeoutMs: number) {
+  const groups = allGroups(map.settings.partitions)
+  const calls = groups.map((group) => ({ kind: 'history-status', group }) as const)
+  const all = yield* callAll<'history-status'>(context, calls, timeoutMs)
+  return all.ok ? all.results.map(({ status }) => status).reduce(combine) : undefined
 }
 
 const combine = (a: HistoryStatus, b: HistoryStatus): HistoryStatus => ({
@@ -47,21 +49,16 @@ export function awaitHistorySettings(
 ): Cancel {
   const deadline = context.clock.monotonic() + timeoutMs
   const remainingMs = (): number => Math.max(1, deadline - context.clock.monotonic())
-  let cancel: Cancel = () => {}
-  let isDone = false
-  const end = (areInEffect: boolean): void => {
-    if (isDone) return
-    isDone = true
-    cancel()
-    done(areInEffect)
+  function* poll(): Coroutine<boolean> {
+    for (;;) {
+      const status = yield* fetchStatus(context, map, remainingMs())
+      if (status === undefined) return false
+      if (status.version >= (map.history?.version ?? 0)) return true
+      if (remainingMs() <= RETRY_MS) return false
+      yield* sleep(context.timers, RETRY_MS)
+    }
   }
-  const poll = (): void => {
-    cancel = readHistoryStatus(context, map, remainingMs(), (status) => {
-      if (status !== undefined && status.version >= (map.history?.version ?? 0)) end(true)
-      else if (status === undefined || remainingMs() <= RETRY_MS) end(false)
-      else cancel = context.timers.after(RETRY_MS, poll)
-    })
-  }
-  poll()
-  return () => end(false)
+  const task = new Task(poll(), done)
+  task.start()
+  return () => task.end(false)
 }

@@ -1,5 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import { type Coroutine, sleep, spawn, Task } from '../../../base/platform/coroutine.ts'
 import {
   BACKUP_LEASE_MS,
   type BackupKind,
@@ -9,14 +10,20 @@ import {
   SNAPSHOT_LEASE_MS
 } from '../../../base/protocol/backup/operation.ts'
 import type { BackupQuery, Cut } from '../../../base/protocol/backup/query.ts'
-import { CODES, type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
+import {
+  CODES,
+  type Failed,
+  type Failure,
+  failure,
+  type OrFailure
+} from '../../../base/protocol/errors.ts'
 import { MOMENT_DROPPED } from '../../../base/protocol/history/moment.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import { type GroupId, hex } from '../../../base/protocol/ids.ts'
 import { backOff } from '../../routing/calls/retry.ts'
-import type { CallKind, CallOf, CallOutcome } from '../../routing/calls/types.ts'
+import type { CallKind, CallOf, CallResults } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
-import { allGroups, callAll } from './call-all.ts'
+import { type AllOutcome, allGroups, callAll } from './call-all.ts'
 
 export type BackupContext = Pick<CallContext, 'call' | 'clock' | 'timers' | 'random'>
 
@@ -43,17 +50,6 @@ export interface Moment extends BackupRef, BackupKind {
 }
 
 export type CutOutcome = OrFailure<{ readonly moment: Moment }>
-
-type Success<Kind extends CallKind> = Extract<CallOutcome<Kind>, { readonly ok: true }>
-
-/** What the polls of a rewind have found so far. */
-interface RewindProgress {
-  readonly polls: number
-  readonly blocksAtFirst: number
-  readonly blocksLeft: number
-  /** When `blocksLeft` last fell, on the monotonic clock. */
-  readonly advancedAt: number
-}
 
 const ATTEMPTS_MAX = 10
 /** How long the first attempt may pause writes. The limit doubles with each further attempt. */
@@ -104,9 +100,8 @@ export class ClusterCut {
   readonly #options: CutOptions
   readonly #groups: readonly GroupId[]
   #ref: BackupRef
-  #cancel: Cancel = () => {}
+  #taking: Task<CutOutcome> | undefined
   #stopRenewing: Cancel = () => {}
-  #done: ((outcome: CutOutcome) => void) | undefined
 
   constructor(context: BackupContext, options: CutOptions) {
     this.#context = context
@@ -117,95 +112,94 @@ export class ClusterCut {
 
   /** `release` must be called afterwards, also after a failure. */
   take(done: (outcome: CutOutcome) => void): Cancel {
-    this.#done = done
-    const { stamp } = this.#options
-    if (stamp === undefined) this.#attempt(0)
-    else this.#beginAt(stamp)
-    return () => this.#fail(failure('timeout', 'the backup was cancelled'))
+    const taking = new Task(this.#take(), done)
+    this.#taking = taking
+    taking.start()
+    return () => taking.end({ ok: false, failure: failure('timeout', 'the backup was cancelled') })
   }
 
   release(done: () => void): void {
-    this.#done = undefined
-    this.#cancel()
+    this.#taking?.cancel()
     this.#stopRenewing()
-    callAll(this.#context, this.#steps('release'), RELEASE_TIMEOUT_MS, () => done())
+    spawn(callAll(this.#context, this.#steps('release'), RELEASE_TIMEOUT_MS), () => done())
   }
 
-  #beginAt(stamp: Stamp): void {
-    this.#run<'backup'>(this.#queries({ type: 'close', stamp, ...this.#ref }), () =>
-      this.#begin(0, () => this.#fetchCuts())
+  *#take(): Coroutine<CutOutcome> {
+    const { stamp } = this.#options
+    const failed = yield* stamp === undefined ? this.#beginNow() : this.#beginAt(stamp)
+    return failed ?? (yield* this.#fetchCuts())
+  }
+
+  *#beginAt(stamp: Stamp): Coroutine<Failed | undefined> {
+    const closed = yield* this.#call<'backup'>(
+      this.#queries({ type: 'close', stamp, ...this.#ref })
     )
-  }
-
-  #begin(pauseMs: number, proceed: () => void): void {
-    this.#stopRenewing()
-    this.#renewLater()
-    this.#run<'mutate'>(this.#steps('begin', pauseMs), (outcomes) => {
-      if (outcomes.every(isDone)) proceed()
-      else if (outcomes.some(({ result }) => result.type === 'absent'))
-        this.#fail(failure('compacted', MOMENT_DROPPED))
-      else this.#fail(this.#options.isSnapshot ? TOO_MANY_SNAPSHOTS : TOO_MANY_BACKUPS)
-    })
+    return closed.ok ? yield* this.#begin(0) : closed
   }
 
   /**
-   * Starts by sending `release`, to end the previous attempt. The first attempt sends it too, in
-   * order to find all leaders before any writes are paused.
+   * Each attempt starts by sending `release`, to end the previous one. The first attempt sends it
+   * too, in order to find all leaders before any writes are paused.
    */
-  #attempt(attempt: number): void {
+  *#beginNow(): Coroutine<Failed | undefined> {
     const { clock, random, timers } = this.#context
-    const startedAt = clock.monotonic()
-    const begin = (stepMs: number): void => {
-      this.#ref = this.#newRef()
-      this.#begin(FIRST_PAUSE_MS * 2 ** attempt + stepMs, () => this.#confirm(attempt))
-    }
-    this.#run(this.#steps('release'), () => {
+    for (let attempt = 0; ; attempt++) {
+      const startedAt = clock.monotonic()
+      const released = yield* this.#call(this.#steps('release'))
+      if (!released.ok) return released
       const stepMs = Math.min(STEP_MS_MAX, Math.round(clock.monotonic() - startedAt))
-      if (attempt === 0) begin(stepMs)
-      else this.#cancel = timers.after(backOff(attempt - 1, random, RETRY), () => begin(stepMs))
-    })
+      if (attempt > 0) yield* sleep(timers, backOff(attempt - 1, random, RETRY))
+      this.#ref = this.#newRef()
+      const failed = yield* this.#begin(FIRST_PAUSE_MS * 2 ** attempt + stepMs)
+      if (failed !== undefined) return failed
+      const confirmed = yield* this.#call<'mutate'>(this.#steps('confirm'))
+      if (!confirmed.ok) return confirmed
+      if (confirmed.results.every(isDone)) return undefined
+      if (attempt + 1 === ATTEMPTS_MAX) return { ok: false, failure: UNSTABLE }
+      probe('operations: a partition changes before the cut is confirmed')
+    }
   }
 
-  #confirm(attempt: number): void {
-    this.#run<'mutate'>(this.#steps('confirm'), (confirmations) => {
-      if (confirmations.every(isDone)) this.#fetchCuts()
-      else if (attempt + 1 === ATTEMPTS_MAX) this.#fail(UNSTABLE)
-      else {
-        probe('operations: a partition changes before the cut is confirmed')
-        this.#attempt(attempt + 1)
-      }
-    })
+  *#begin(pauseMs: number): Coroutine<Failed | undefined> {
+    this.#stopRenewing()
+    this.#renewLater()
+    const begun = yield* this.#call<'mutate'>(this.#steps('begin', pauseMs))
+    if (!begun.ok) return begun
+    if (begun.results.every(isDone)) return undefined
+    if (begun.results.some(({ result }) => result.type === 'absent'))
+      return { ok: false, failure: failure('compacted', MOMENT_DROPPED) }
+    return { ok: false, failure: this.#options.isSnapshot ? TOO_MANY_SNAPSHOTS : TOO_MANY_BACKUPS }
   }
 
   /** Polls until no partition is rewinding. */
-  #fetchCuts(progress?: RewindProgress): void {
-    const { clock } = this.#context
-    const { isSnapshot, stamp, onRewind } = this.#options
-    const sentAt = clock.monotonic()
-    this.#run<'backup'>(this.#queries({ type: 'cut', ...this.#ref }), (outcomes) => {
+  *#fetchCuts(): Coroutine<CutOutcome> {
+    const { clock, random, timers } = this.#context
+    const { isSnapshot, stamp, timeoutMs, onRewind } = this.#options
+    let blocksAtFirst = 0
+    let lastAdvance = { blocksLeft: 0, at: 0 }
+    for (let polls = 0; ; polls++) {
+      const sentAt = clock.monotonic()
+      const all = yield* this.#call<'backup'>(this.#queries({ type: 'cut', ...this.#ref }))
+      if (!all.ok) return all
+      const now = clock.monotonic()
       const cuts: Cut[] = []
       let blocksLeft = 0
-      for (const { reply } of outcomes) {
+      for (const { reply } of all.results) {
         if (reply.type === 'cut') cuts.push(reply)
         else if (reply.type === 'rewinding') blocksLeft += reply.blocks
       }
-      if (blocksLeft > 0) return this.#awaitRewind(blocksLeft, progress)
-      const roundTripMs = clock.monotonic() - sentAt
-      if (progress !== undefined) onRewind?.(1)
-      this.#end({ ok: true, moment: { ...this.#ref, isSnapshot, stamp, cuts, roundTripMs } })
-    })
-  }
-
-  #awaitRewind(blocksLeft: number, last: RewindProgress | undefined): void {
-    const { clock, random, timers } = this.#context
-    const { timeoutMs, onRewind } = this.#options
-    const { polls = 0, blocksAtFirst = blocksLeft } = last ?? {}
-    const now = clock.monotonic()
-    const advancedAt = last?.blocksLeft === blocksLeft ? last.advancedAt : now
-    if (now - advancedAt > Math.max(STALL_MS_MAX, timeoutMs)) return this.#fail(STALLED)
-    const progress = { polls: polls + 1, blocksAtFirst, blocksLeft, advancedAt }
-    this.#cancel = timers.after(backOff(polls, random, POLL), () => this.#fetchCuts(progress))
-    onRewind?.(1 - blocksLeft / blocksAtFirst)
+      if (blocksLeft === 0) {
+        if (polls > 0) onRewind?.(1)
+        const roundTripMs = now - sentAt
+        return { ok: true, moment: { ...this.#ref, isSnapshot, stamp, cuts, roundTripMs } }
+      }
+      blocksAtFirst ||= blocksLeft
+      if (blocksLeft !== lastAdvance.blocksLeft) lastAdvance = { blocksLeft, at: now }
+      if (now - lastAdvance.at > Math.max(STALL_MS_MAX, timeoutMs))
+        return { ok: false, failure: STALLED }
+      onRewind?.(1 - blocksLeft / blocksAtFirst)
+      yield* sleep(timers, backOff(polls, random, POLL))
+    }
   }
 
   /** Outcomes are not checked here: if a lease expires, the next read of its partition fails. */
@@ -213,7 +207,7 @@ export class ClusterCut {
     const context = this.#context
     const intervalMs = leaseMsOf(this.#options) / RENEWALS_PER_LEASE
     const stopTimer = context.timers.after(intervalMs, () =>
-      this.#renewLater(callAll(context, this.#steps('renew'), intervalMs, () => {}))
+      this.#renewLater(spawn(callAll(context, this.#steps('renew'), intervalMs)))
     )
     this.#stopRenewing = () => {
       stopTimer()
@@ -221,17 +215,9 @@ export class ClusterCut {
     }
   }
 
-  /** If any call fails, the running `take()` fails too and `proceed` is not called. */
-  #run<Kind extends CallKind>(
-    calls: readonly CallOf<Kind>[],
-    proceed: (outcomes: readonly Success<Kind>[]) => void
-  ): void {
-    this.#cancel = callAll<Kind>(this.#context, calls, this.#options.timeoutMs, (outcomes) => {
-      if (this.#done === undefined) return
-      for (const outcome of outcomes as readonly CallOutcome[])
-        if (!outcome.ok) return this.#fail(asBackupFailure(outcome.failure))
-      proceed(outcomes as readonly Success<Kind>[])
-    })
+  *#call<Kind extends CallKind>(calls: readonly CallOf<Kind>[]): Coroutine<AllOutcome<Kind>> {
+    const all = yield* callAll<Kind>(this.#context, calls, this.#options.timeoutMs)
+    return all.ok ? all : { ok: false, failure: asBackupFailure(all.failure) }
   }
 
   #steps(step: BackupStep['step'], pauseMs = 0): readonly CallOf<'mutate'>[] {
@@ -247,18 +233,6 @@ export class ClusterCut {
   #newRef(): BackupRef {
     return { id: hex(this.#context.random.bytes(16)), prefix: this.#options.prefix }
   }
-
-  #fail(failed: Failure): void {
-    this.#end({ ok: false, failure: failed })
-  }
-
-  #end(outcome: CutOutcome): void {
-    const done = this.#done
-    if (done === undefined) return
-    this.#done = undefined
-    if (!outcome.ok) this.#cancel()
-    done(outcome)
-  }
 }
 
 /**
@@ -269,4 +243,4 @@ function asBackupFailure(failed: Failure): Failure {
   return failure('unavailable', `${failed.problem ?? failed.message}. ${CODES.unavailable.advice}`)
 }
 
-const isDone = ({ result }: Success<'mutate'>): boolean => result.type === 'done'
+const isDone = ({ result }: CallResults['mutate']): boolean => result.type === 'done'

@@ -1,4 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, sleep } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import {
@@ -11,10 +12,10 @@ import { momentAt, timeOfMoment } from '../../../base/protocol/history/moment.ts
 import type { HistoryRange } from '../../../base/protocol/history/range.ts'
 import { STAMP_LEAD_MS_MAX, type Stamp } from '../../../base/protocol/history/stamp.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
+import { startOperation } from '../requests.ts'
 import { ambiguityOf } from './ambiguous-dates.ts'
-import { allGroups, callAll, cancellable } from './call-all.ts'
+import { allGroups, callAll } from './call-all.ts'
 import { type At, parseMomentCursor } from './moment-cursor.ts'
 
 type RangeContext = Pick<CallContext, 'call' | 'timers'>
@@ -39,64 +40,68 @@ const RETRIES_MAX = 20
 /** A time that is at most this far ahead may be the present by the caller's clock. */
 const CLOCK_LEAD_MS_MAX = 1_000
 
-/**
- * Reads which moments the partitions have in common. It waits briefly for a history that was just
- * turned on, and for a time that is about to pass. `done` is called once, also after cancellation.
- */
+/** `fetchRange` with a callback, which is called once, also after cancellation. */
 export function readHistoryRange(
   context: RangeContext,
-  { map, timeoutMs, at, groups = allGroups(map.settings.partitions) }: RangeQuery,
+  query: RangeQuery,
   done: (outcome: RangeOutcome) => void
 ): Cancel {
-  const calls = groups.map((group) => ({ kind: 'history-range', group }) as const)
-  const { cancel, end, add } = cancellable(done)
-  let retries = 0
-  const read = (): void => add(callAll<'history-range'>(context, calls, timeoutMs, onOutcomes))
-  const onOutcomes = (outcomes: readonly CallOutcome<'history-range'>[]): void => {
-    const outcome = commonRange(outcomes)
-    if (!outcome.ok || retries++ === RETRIES_MAX || !isEarly(outcome.range, at)) end(outcome)
-    else add(context.timers.after(RETRY_MS, read))
-  }
-  read()
-  return cancel
+  return startOperation(fetchRange(context, query), done)
 }
 
-/** Finds the stamp of `query.at`, and fails unless the history has that moment. */
+/** `findMoment` with such a callback. */
 export function resolveMoment(
   context: RangeContext,
   query: RangeQuery,
   done: (outcome: MomentOutcome) => void
 ): Cancel {
-  const { cancel, end, add } = cancellable(done)
-  const resolve = (outcome: RangeOutcome): void => {
-    if (!outcome.ok) return end(outcome)
-    const stamp = stampIn(outcome.range, query)
-    end(typeof stamp === 'number' ? { ...outcome, stamp } : { ok: false, failure: stamp })
-  }
-  const onRange = (outcome: RangeOutcome): void => {
-    if (!outcome.ok || outcome.range.isEnabled) return resolve(outcome)
-    // Only the system group is sure to know of a history that was just turned on.
-    const groups = [SYSTEM_GROUP, ...(query.groups ?? allGroups(query.map.settings.partitions))]
-    add(readHistoryRange(context, { ...query, groups }, resolve))
-  }
-  add(readHistoryRange(context, query, onRange))
-  return cancel
+  return startOperation(findMoment(context, query), done)
 }
 
-function commonRange(outcomes: readonly CallOutcome<'history-range'>[]): RangeOutcome {
-  const range = { oldest: 0, now: 0, time: 0, isEnabled: false }
-  let corrected: Corrected = {}
-  let unrecordedOffsetMs: number | undefined
-  for (const outcome of outcomes) {
-    if (!outcome.ok) return outcome
-    for (const field of ['oldest', 'now', 'time'] as const)
-      range[field] = Math.max(range[field], outcome.range[field])
-    range.isEnabled ||= outcome.range.isEnabled
-    if (correctedAt(outcome.range) > correctedAt(corrected)) corrected = outcome.range
-    unrecordedOffsetMs ??= outcome.range.unrecordedOffsetMs
+/**
+ * Reads which moments the partitions have in common. It waits briefly for a history that was just
+ * turned on, and for a time that is about to pass.
+ */
+export function* fetchRange(
+  context: RangeContext,
+  { map, timeoutMs, at, groups = allGroups(map.settings.partitions) }: RangeQuery
+): Coroutine<RangeOutcome> {
+  const calls = groups.map((group) => ({ kind: 'history-range', group }) as const)
+  for (let retries = 0; ; retries++) {
+    const all = yield* callAll<'history-range'>(context, calls, timeoutMs)
+    if (!all.ok) return all
+    const range = commonRange(all.results.map((result) => result.range))
+    if (retries === RETRIES_MAX || !isEarly(range, at)) return { ok: true, range }
+    yield* sleep(context.timers, RETRY_MS)
   }
-  const { clockCorrections } = corrected
-  return { ok: true, range: { ...range, clockCorrections, unrecordedOffsetMs } }
+}
+
+/** Finds the stamp of `query.at`, and fails unless the history has that moment. */
+export function* findMoment(context: RangeContext, query: RangeQuery): Coroutine<MomentOutcome> {
+  let outcome = yield* fetchRange(context, query)
+  if (outcome.ok && !outcome.range.isEnabled) {
+    // Only the system group is sure to know of a history that was just turned on.
+    const groups = [SYSTEM_GROUP, ...(query.groups ?? allGroups(query.map.settings.partitions))]
+    outcome = yield* fetchRange(context, { ...query, groups })
+  }
+  if (!outcome.ok) return outcome
+  const stamp = stampIn(outcome.range, query)
+  return typeof stamp === 'number' ? { ...outcome, stamp } : { ok: false, failure: stamp }
+}
+
+function commonRange(ranges: readonly HistoryRange[]): HistoryRange {
+  const highest = (field: 'oldest' | 'now' | 'time'): number =>
+    Math.max(0, ...ranges.map((range) => range[field]))
+  let corrected: Corrected = {}
+  for (const range of ranges) if (correctedAt(range) > correctedAt(corrected)) corrected = range
+  return {
+    oldest: highest('oldest'),
+    now: highest('now'),
+    time: highest('time'),
+    isEnabled: ranges.some(({ isEnabled }) => isEnabled),
+    clockCorrections: corrected.clockCorrections,
+    unrecordedOffsetMs: ranges.find((it) => it.unrecordedOffsetMs !== undefined)?.unrecordedOffsetMs
+  }
 }
 
 const correctedAt = ({ clockCorrections }: Corrected): number => clockCorrections?.at(-1)?.at ?? 0

@@ -1,6 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
 import {
   type BackupReply,
@@ -23,8 +24,9 @@ import {
   type ScanRequest
 } from '../../../base/protocol/reads/scan.ts'
 import type { CallOf, CallOutcome } from '../../routing/calls/types.ts'
+import { startOperation } from '../requests.ts'
 import { type ScanContext, ScanStream, type StreamQuery } from '../scans/scan.ts'
-import { allGroups, callAll, cancellable } from './call-all.ts'
+import { allGroups, callAll } from './call-all.ts'
 import type { BackupContext, Moment } from './cut.ts'
 
 export interface MomentEntry extends ScanEntry {
@@ -117,24 +119,23 @@ export class MomentReader {
     timeoutMs: number,
     done: (outcome: EntriesOutcome) => void
   ): Cancel {
+    return startOperation(this.#readKeys(keys, timeoutMs), done)
+  }
+
+  *#readKeys(keys: readonly Uint8Array[], timeoutMs: number): Coroutine<EntriesOutcome> {
     const { id, prefix } = this.#moment
     const entries: (MomentEntry | undefined)[] = keys.map(() => undefined)
     const unread = Map.groupBy(keys.entries(), ([, key]) => this.#groupOf(key))
-    const { cancel, end, add } = cancellable(done)
-    const readNext = (): void => {
+    while (unread.size > 0) {
       const calls = Array.from(unread, ([group, rest]) => {
         // Take from the end, where removing is cheap.
         const next = rest.slice(-QUERY_KEYS_MAX).map(([, key]) => key)
         const query = { type: 'keys', id, prefix, keys: next.reverse() } as const
         return { kind: 'backup', group, query } as const
       })
-      if (calls.length === 0) end({ ok: true, entries })
-      else add(callAll<'backup'>(this.#context, calls, timeoutMs, onOutcomes))
-    }
-    const onOutcomes = (outcomes: readonly CallOutcome<'backup'>[]): void => {
-      for (const outcome of outcomes) {
-        if (!outcome.ok) return end(outcome)
-        const { group, reply } = outcome
+      const all = yield* callAll<'backup'>(this.#context, calls, timeoutMs)
+      if (!all.ok) return all
+      for (const { group, reply } of all.results) {
         const rest = unread.get(group) ?? []
         for (const row of rowsOf(reply).rows) {
           const [index] = rest.pop() as [number, Uint8Array]
@@ -142,10 +143,8 @@ export class MomentReader {
         }
         if (rest.length === 0) unread.delete(group)
       }
-      readNext()
     }
-    readNext()
-    return cancel
+    return { ok: true, entries }
   }
 
   /** The context for one ScanStream. A backup is read only forwards, and with its values. */

@@ -1,7 +1,8 @@
-import type { Cancel } from '../../../base/platform/clock.ts'
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { CallContext } from '../call-context.ts'
+import { request } from '../requests.ts'
 
 export const OTHER_CLUSTER = 'the cursor belongs to another cluster'
 
@@ -24,14 +25,12 @@ interface ForeignCursor {
  * Finds the failure for a watch or feed that is to resume from the cursor of another cluster:
  * `compacted` if a backup of that cluster was restored here, and otherwise `invalid_argument`.
  */
-export function refuseForeignCursor(
+export function* refuseForeignCursor(
   context: Pick<CallContext, 'call'>,
-  { tag, group, timeoutMs }: ForeignCursor,
-  done: (refusal: Failure) => void
-): Cancel {
+  { tag, group, timeoutMs }: ForeignCursor
+): Coroutine<Failure> {
   const operation = { kind: 'restore-sources', group } as const
-  return context.call(operation, { timeoutMs, admitted: true }, (outcome) => {
-    const sources = outcome.ok ? outcome.clusters : []
-    done(sources.some((source) => source.startsWith(tag)) ? RESTORED : FOREIGN)
-  })
+  const outcome = yield* request(context, operation, { timeoutMs, admitted: true })
+  const isRestored = outcome.ok && outcome.clusters.some((source) => source.startsWith(tag))
+  return isRestored ? RESTORED : FOREIGN
 }

@@ -1,6 +1,7 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { spawn } from '../../../base/platform/coroutine.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
-import { afterFirstMap } from '../first-map.ts'
+import { knownMap } from '../first-map.ts'
 import type { LoadSpec } from './range-loader.ts'
 import { type RestartSpec, Restarts } from './restarts.ts'
 import type { WatchContext } from './watch-context.ts'
@@ -80,20 +81,17 @@ export class InitialWatcher implements OpenWatch {
   }
 
   start(): void {
-    const { from = NO_CURSOR } = this.#spec
-    const { map } = this.#context.view ?? {}
-    if (map === undefined && from !== NO_CURSOR) {
-      const fail = (failed: Failure): void => {
-        this.restarts.onLost(failed)
-        this.#notify()
+    const { from = NO_CURSOR, timeoutMs } = this.#spec
+    if (from === NO_CURSOR) return this.#watch(undefined)
+    this.#stopStart = spawn(knownMap(this.#context, timeoutMs), (known) => {
+      if (!known.ok) {
+        this.restarts.onLost(known.failure)
+        return this.#notify()
       }
-      this.#stopStart = afterFirstMap(this.#context, this.#spec.timeoutMs, () => this.start(), fail)
-      return
-    }
-    // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
-    const scope = map && { clusterId: map.clusterId, partitions: map.settings.partitions }
-    const isForeign = scope !== undefined && foreignTagOf(from, scope) !== undefined
-    this.#watch(from === NO_CURSOR || isForeign ? undefined : from)
+      // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
+      const scope = { clusterId: known.map.clusterId, partitions: known.map.settings.partitions }
+      this.#watch(foreignTagOf(from, scope) === undefined ? from : undefined)
+    })
   }
 
   /** The changes of one command are available together, so a reader that takes all splits none. */

@@ -1,12 +1,13 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, spawn, suspend, within } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
-import type { Failure, OrFailure } from '../../../base/protocol/errors.ts'
+import type { Failed, Failure, OrFailure } from '../../../base/protocol/errors.ts'
 import { type Stamp, stampAt } from '../../../base/protocol/history/stamp.ts'
 import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
 import { partitionOf } from '../../../base/protocol/keys/partitioning.ts'
 import { keyAfter } from '../../../base/protocol/reads/scan.ts'
 import { bytesOfChange, type WatchedChange } from '../../../base/protocol/reads/watch.ts'
-import { resolveMoment } from '../moments/history-range.ts'
+import { findMoment } from '../moments/history-range.ts'
 import type { WatchContext } from './watch-context.ts'
 import { type PollerSpec, WatchPoller } from './watch-poller.ts'
 import { newWatchedPartition } from './watched-partition.ts'
@@ -41,9 +42,7 @@ type Done = (outcome: KeyHistoryOutcome) => void
 
 /** Reads the changes of one key up to the present. `done` is not called after cancellation. */
 export function readKeyHistory(context: WatchContext, query: KeyHistoryQuery, done: Done): Cancel {
-  const search = new KeySearch(context, query, done)
-  search.start()
-  return () => search.cancel()
+  return spawn(new KeySearch(context, query).run(), done)
 }
 
 /**
@@ -53,98 +52,82 @@ export function readKeyHistory(context: WatchContext, query: KeyHistoryQuery, do
 class KeySearch {
   readonly #context: WatchContext
   readonly #query: KeyHistoryQuery
-  readonly #done: Done
   readonly #group: GroupId
-  readonly #cancels: Cancel[] = []
   #changes: readonly WatchedChange[] = []
   #oldest: Stamp = 0
   /** The changes up to this stamp are yet to be found. */
   #until: Stamp = 0
-  #periodMs = FIRST_PERIOD_MS
-  #isOver = false
 
-  constructor(context: WatchContext, query: KeyHistoryQuery, done: Done) {
+  constructor(context: WatchContext, query: KeyHistoryQuery) {
     this.#context = context
     this.#query = query
-    this.#done = done
     this.#group = groupOfPartition(partitionOf(query.key, query.map.settings.partitions))
   }
 
-  start(): void {
-    this.#readRange((now) => {
-      const { timeoutMs, before = Infinity } = this.#query
-      this.#until = Math.min(now, before - 1)
-      this.#cancels.push(this.#context.timers.after(timeoutMs, () => this.#succeed()))
-      this.#search()
-    })
+  *run(): Coroutine<KeyHistoryOutcome> {
+    const { timeoutMs, before = Infinity } = this.#query
+    const now = yield* this.#readRange()
+    if (!now.ok) return now
+    this.#until = Math.min(now.stamp, before - 1)
+    const failed = yield* within(this.#context.timers, timeoutMs, this.#search())
+    const [changes, oldest, until] = [this.#changes, this.#oldest, this.#until]
+    return failed ?? { ok: true, changes, oldest, isComplete: until <= oldest, next: until + 1 }
   }
 
-  cancel(): void {
-    this.#isOver = true
-    for (const cancel of this.#cancels.splice(0)) cancel()
+  *#readRange() {
+    const now = yield* findMoment(this.#context, { ...this.#query, groups: [this.#group] })
+    if (now.ok) this.#oldest = now.range.oldest
+    return now
   }
 
-  #readRange(then: (now: Stamp) => void): void {
-    const query = { ...this.#query, groups: [this.#group] }
-    const cancel = resolveMoment(this.#context, query, (moment) => {
-      if (!moment.ok) return this.#end(moment)
-      this.#oldest = moment.range.oldest
-      then(moment.stamp)
-    })
-    this.#cancels.push(cancel)
+  *#search(): Coroutine<Failed | undefined> {
+    let periodMs = FIRST_PERIOD_MS
+    while (this.#until > this.#oldest && this.#changes.length < this.#query.limit) {
+      const since = Math.max(this.#oldest, this.#until - stampAt(periodMs))
+      const failure = yield* this.#readPeriod(since)
+      if (failure === undefined) {
+        if (this.#until !== since) break
+        periodMs *= PERIOD_GROWTH
+        continue
+      }
+      // Repeat the period if its beginning has been trimmed meanwhile.
+      const now = failure.code === 'compacted' ? yield* this.#readRange() : undefined
+      if (now?.ok === false) return now
+      if (this.#oldest <= since) return { ok: false, failure }
+    }
+    return undefined
   }
 
-  #search(): void {
+  /** Adds the changes after `since`. If not all of them fit, `#until` stays above `since`. */
+  *#readPeriod(since: Stamp): Coroutine<Failure | undefined> {
     const { key, limit } = this.#query
     const [newer, until] = [this.#changes, this.#until]
-    if (until <= this.#oldest || newer.length >= limit) return this.#succeed()
-    const since = Math.max(this.#oldest, until - stampAt(this.#periodMs))
     const partition = newWatchedPartition(this.#group, { position: 0 })
     let kept = newer
     let newestDropped: Stamp | undefined
     const spec = { ...this.#query, span: { start: key, end: keyAfter(key) }, prefersLeaders: true }
-    const poller = new WatchPoller(this.#context, spec, {
-      wants: () => true,
-      onStarted: () => poller.closeUpTo(until),
-      onChanges: (_, changes) => {
-        const found = changes.filter(({ stamp = 0 }) => stamp <= until).reverse()
-        const all = [...newer, ...found, ...kept.slice(newer.length)]
-        kept = firstOf(all, limit)
-        newestDropped = all[kept.length]?.stamp ?? newestDropped
-      },
-      onReply: () => {
-        if (partition.closed < until) return
-        poller.close()
-        this.#changes = kept
-        this.#until = newestDropped ?? since
-        this.#periodMs *= PERIOD_GROWTH
-        if (newestDropped === undefined) this.#search()
-        else this.#succeed()
-      },
-      onFailure: (failure) => this.#onFailure(failure, since)
+    return yield* suspend<Failure | undefined>((done) => {
+      const poller = new WatchPoller(this.#context, spec, {
+        wants: () => true,
+        onStarted: () => poller.closeUpTo(until),
+        onChanges: (_, changes) => {
+          const found = changes.filter(({ stamp = 0 }) => stamp <= until).reverse()
+          const all = [...newer, ...found, ...kept.slice(newer.length)]
+          kept = firstOf(all, limit)
+          newestDropped = all[kept.length]?.stamp ?? newestDropped
+        },
+        onReply: () => {
+          if (partition.closed < until) return
+          poller.close()
+          this.#changes = kept
+          this.#until = newestDropped ?? since
+          done(undefined)
+        },
+        onFailure: done
+      })
+      poller.start([partition], { since, previous: true })
+      return () => poller.close()
     })
-    this.#cancels.push(() => poller.close())
-    poller.start([partition], { since, previous: true })
-  }
-
-  /** Repeats the period if its beginning has been trimmed meanwhile. */
-  #onFailure(failure: Failure, since: Stamp): void {
-    if (failure.code !== 'compacted') return this.#end({ ok: false, failure })
-    this.#readRange(() => {
-      if (this.#oldest > since) this.#search()
-      else this.#end({ ok: false, failure })
-    })
-  }
-
-  #succeed(): void {
-    const [changes, oldest, until] = [this.#changes, this.#oldest, this.#until]
-    this.#end({ ok: true, changes, oldest, isComplete: until <= oldest, next: until + 1 })
-  }
-
-  #end(outcome: KeyHistoryOutcome): void {
-    if (this.#isOver) return
-    this.cancel()
-    this.#done(outcome)
   }
 }
 

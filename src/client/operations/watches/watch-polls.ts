@@ -1,4 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, sleep, spawn, suspend } from '../../../base/platform/coroutine.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
 import {
   encodeWatchQuery,
@@ -108,7 +109,7 @@ export class WatchPolls {
 
   #sendLong(polls: NodePolls, poll: Poll, done: Done): Cancel {
     polls.long.set(poll, () => cancel())
-    if (polls.stopHeartbeat === undefined) this.#scheduleHeartbeat(polls, 0)
+    polls.stopHeartbeat ??= spawn(this.#sendHeartbeats(polls))
     const cancel = this.#call({ ...poll, holdMs: LONG_HOLD_MS }, (outcome) => {
       polls.long.delete(poll)
       done(outcome)
@@ -120,31 +121,22 @@ export class WatchPolls {
   }
 
   /**
-   * Schedules a heartbeat: a short poll that watches no groups. If the heartbeat times out, fails
-   * all long polls to that node.
+   * A heartbeat is a short poll that watches no groups. If one times out, all long polls to that
+   * node fail. An early failure is a rejection, so the node is still responding.
    */
-  #scheduleHeartbeat(polls: NodePolls, delayMs: number): void {
+  *#sendHeartbeats(polls: NodePolls): Coroutine {
     const { clock, timers } = this.#context
-    let isStopped = false
-    let cancel: Cancel = timers.after(delayMs, () => {
+    for (let lateMs = 0; ;) {
+      yield* sleep(timers, Math.max(0, -lateMs))
       const [poll] = polls.long.keys()
       if (poll === undefined) return
-      const { holdMs, graceMs } = POLL_TIMES
-      const dueAt = clock.monotonic() + holdMs
-      cancel = this.#call({ ...poll, ...POLL_TIMES, positions: [] }, ({ ok }) => {
-        if (isStopped) return
-        const lateMs = clock.monotonic() - dueAt
-        this.#scheduleHeartbeat(polls, Math.max(0, -lateMs))
-        if (ok) for (const { onHeld } of polls.long.keys()) onHeld()
-        // Fail the long polls only if the heartbeat timed out. An early failure is a rejection, so
-        // the node is still responding.
-        if (ok || lateMs < graceMs / 2) return
-        for (const fail of [...polls.long.values()]) fail()
-      })
-    })
-    polls.stopHeartbeat = () => {
-      isStopped = true
-      cancel()
+      const dueAt = clock.monotonic() + POLL_TIMES.holdMs
+      const { ok } = yield* suspend<CallOutcome<'watch'>>((done) =>
+        this.#call({ ...poll, ...POLL_TIMES, positions: [] }, done)
+      )
+      lateMs = clock.monotonic() - dueAt
+      if (ok) for (const { onHeld } of polls.long.keys()) onHeld()
+      else if (lateMs >= POLL_TIMES.graceMs / 2) for (const fail of [...polls.long.values()]) fail()
     }
   }
 

@@ -1,10 +1,11 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, inParallel, Task } from '../../../base/platform/coroutine.ts'
 import { Rounds } from '../../../base/platform/rounds.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import { failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
+import { request } from '../requests.ts'
 
 const READS_IN_FLIGHT_MAX = 64
 /** The maximum number of watches that start in one turn of the event loop. */
@@ -69,36 +70,13 @@ export class PositionReader {
     return leave
   }
 
-  #begin({ groups, timeoutMs }: PositionQuery, waiters: Set<Waiter>, onEnd: () => void): void {
-    const cancels: Cancel[] = []
-    let hasEnded = false
-    const end = (): void => {
-      if (hasEnded) return
-      hasEnded = true
+  #begin(query: PositionQuery, waiters: Set<Waiter>, onEnd: () => void): void {
+    const round = new Task<Positions | undefined>(fetchPositions(this.#context, query), (read) => {
       onEnd()
-      for (const cancel of cancels) cancel()
-    }
-    const byGroup = new Map<GroupId, number>()
-    const applied = new Map<GroupId, number>()
-    const unread = groups.values()
-    const onOutcome = (outcome: CallOutcome<'position'>): void => {
-      if (hasEnded) return
-      if (outcome.ok) byGroup.set(outcome.group, outcome.position)
-      if (outcome.ok) applied.set(outcome.group, outcome.applied)
-      if (outcome.ok && byGroup.size < groups.length) readNext()
-      else {
-        end()
-        this.#deliver(waiters, outcome.ok ? { ok: true, byGroup, applied } : outcome)
-      }
-    }
-    const readNext = (): void => {
-      const { value: group } = unread.next()
-      if (group === undefined || hasEnded) return
-      const options = { timeoutMs, queues: true }
-      cancels.push(this.#context.call({ kind: 'position', group }, options, onOutcome))
-    }
-    for (const waiter of waiters) waiter.endRound = end
-    for (let i = 0; i < READS_IN_FLIGHT_MAX; i++) readNext()
+      if (read !== undefined) this.#deliver(waiters, read)
+    })
+    for (const waiter of waiters) waiter.endRound = () => round.end(undefined)
+    round.start()
   }
 
   #deliver(waiters: Set<Waiter>, positions: Positions): void {
@@ -109,4 +87,18 @@ export class PositionReader {
       })
     }
   }
+}
+
+function* fetchPositions(context: Context, query: PositionQuery): Coroutine<Positions> {
+  const byGroup = new Map<GroupId, number>()
+  const applied = new Map<GroupId, number>()
+  const options = { timeoutMs: query.timeoutMs, queues: true }
+  const failed = yield* inParallel(query.groups, READS_IN_FLIGHT_MAX, function* (group) {
+    const outcome = yield* request(context, { kind: 'position', group }, options)
+    if (!outcome.ok) return outcome
+    byGroup.set(group, outcome.position)
+    applied.set(group, outcome.applied)
+    return undefined
+  })
+  return failed ?? { ok: true, byGroup, applied }
 }

@@ -1,4 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, sleep, spawn, suspend } from '../../../base/platform/coroutine.ts'
 import {
   BARRIER_LEASE_MS,
   type BarrierId,
@@ -9,7 +10,7 @@ import { type GroupId, hex } from '../../../base/protocol/ids.ts'
 import { toPromise } from '../../../client/calls/promises.ts'
 import { runtimeOf } from '../../../client/calls/runtime.ts'
 import { type CallContext, createCallContext } from '../../../client/operations/call-context.ts'
-import { allGroups, cancellable } from '../../../client/operations/moments/call-all.ts'
+import { allGroups } from '../../../client/operations/moments/call-all.ts'
 import type { CallOperation, CallOutcome } from '../../../client/routing/calls/types.ts'
 
 export interface BarrierOptions {
@@ -141,20 +142,19 @@ export class WriteBarrier {
       if (clock.monotonic() >= deadline) throw errorOf(TAKEN)
       await runtimeOf(this.#base).sleep(RENEW_EVERY_MS, signal && { signal })
     }
-    this.#renewLater(group)
+    this.#renewals.set(group, spawn(this.#renew(group)))
   }
 
   /** Each partition has its own schedule, so that one without a leader delays no other. */
-  #renewLater(group: GroupId): void {
-    const { cancel, add } = cancellable(() => {})
-    const onOutcome = (outcome: CallOutcome<'mutate'>): void => {
-      if (this.#renewals.get(group) !== cancel) return
-      if (outcome.ok && outcome.result.type === 'absent') this.#state = 'ended'
-      else this.#renewLater(group)
+  *#renew(group: GroupId): Coroutine {
+    for (;;) {
+      yield* sleep(this.#base.timers, RENEW_EVERY_MS)
+      const outcome = yield* suspend<CallOutcome<'mutate'>>((done) =>
+        this.#send('renew', group, BARRIER_LEASE_MS, done)
+      )
+      if (outcome.ok && outcome.result.type === 'absent') break
     }
-    const renew = (): void => add(this.#send('renew', group, BARRIER_LEASE_MS, onOutcome))
-    this.#renewals.set(group, cancel)
-    add(this.#base.timers.after(RENEW_EVERY_MS, renew))
+    this.#state = 'ended'
   }
 
   async #stands(): Promise<boolean> {
