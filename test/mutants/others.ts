@@ -138,5 +138,29 @@ export const OTHER_MUTANTS: readonly Mutant[] = [
         to: "'keeps' : 'grows'"
       }
     ]
+  },
+  {
+    id: 'M8801',
+    description: 'a write of a batch overtakes a skipped write of its key',
+    edits: [
+      {
+        file: 'src/base/protocol/commands/write-batch.ts',
+        from: 'if (result === undefined) skippedKeys.push(key)',
+        to: ''
+      }
+    ],
+    detectedBy: 'test/unit/core/state/write-batch.test.ts'
+  },
+  {
+    id: 'M8802',
+    description: 'the anchor of a batch does not store its result',
+    edits: [
+      {
+        file: 'src/core/state/write-batch.ts',
+        from: 'anchor.storeResult(admission, command.seq, result)',
+        to: ''
+      }
+    ],
+    detectedBy: 'test/simulation/requests/write-batches.slow.test.ts'
   }
 ]

@@ -162,6 +162,11 @@ export class ReplyHandler {
     // Later session reads must reflect the changes that a watch has delivered.
     if (outcome.ok && outcome.kind === 'watch') this.#observe(outcome.pages, node)
     if (outcome.ok && outcome.kind === 'get-many') this.#observe(outcome.reads, node)
+    if (outcome.ok && outcome.kind === 'write-batch')
+      this.#observe(
+        outcome.outcomes.filter((own) => own !== undefined),
+        node
+      )
     if (outcome.ok && outcome.kind === 'merged-scan') this.#onScanned(outcome.groups, context)
     if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
       this.#deps.throttle.onAccepted(node, loadOf(call))
@@ -325,6 +330,11 @@ export class ReplyHandler {
     if (mayApply(call) || call.copies.length > 0) {
       this.#dispatcher.retryLater(call, now, reply.waitMs)
       return
+    }
+    // What stops the anchor of a batch need not stop its writes, so they all count as skipped.
+    if (call.operation.kind === 'write-batch' && rejectionReasonOf(reply) !== 'node-overloaded') {
+      const skipped = { ok: true, kind: 'write-batch', applied: 0, outcomes: [] } as const
+      return this.#dispatcher.complete(call, { ...skipped, group: route.group }, now)
     }
     if (!call.needsLeader) {
       call.rejectedBy = [...call.rejectedBy, node]

@@ -165,6 +165,18 @@ export class Caller {
     return isBlocked ? NOT_AUDITED : undefined
   }
 
+  /** Whether neither `authorize` nor `throttle` would refuse a write. It counts nothing. */
+  allowsNow({ needs }: Action): boolean {
+    const isBlocked = this.#context.audit?.refusesRequests === true
+    return !isBlocked && this.check(needs) === undefined && this.waitMs === 0
+  }
+
+  /** Counts and audits a write that `allowsNow` has let pass, once it has been answered. */
+  recordAllowed(action: Action, outcome: string | undefined, requestId: string): void {
+    this.#counters.requests++
+    if (outcome !== undefined) this.record(action, outcome, requestId)
+  }
+
   #checkTtl({ lockTtlMs = 0 }: Action): Failure | undefined {
     if (lockTtlMs <= this.#lockTtlMsMax) return undefined
     const message =

@@ -3,7 +3,7 @@ import type { Action } from './permissions.ts'
 
 /** The calls of the client protocol that do nothing beyond the endpoints of the HTTP API. */
 const DATA_CALLS: ReadonlySet<string> = new Set([
-  ...['get', 'put', 'delete', 'increment', 'touch', 'scan', 'watch', 'redis read'],
+  ...['get', 'put', 'delete', 'increment', 'touch', 'write batch', 'scan', 'watch', 'redis read'],
   ...['transaction', 'outcome', 'work'],
   ...['acquire', 'renew', 'release', 'leave', 'await-grant', 'lock-view'],
   ...['map', 'basis', 'position', 'status', 'close']

@@ -1,6 +1,7 @@
 import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import type { KeyPermission, Role } from '../../base/protocol/access/policy.ts'
 import { compareBytes, equalBytes, utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import type { WriteBatch } from '../../base/protocol/commands/write-batch.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import { type KeySpan, keyAfter, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { GrantedRows } from './granted-rows.ts'
@@ -34,6 +35,8 @@ export interface Action {
   readonly details?: Readonly<Record<string, unknown>>
   /** The encoded Redis commands of the call. `Caller.withKeys` finds their keys. */
   readonly redisBody?: Uint8Array
+  /** The writes of the call. Each needs the permissions of its own `writeAction`. */
+  readonly batch?: WriteBatch
 }
 
 export type SpanTarget = { readonly key: Uint8Array } | { readonly prefix: Uint8Array } | KeySpan

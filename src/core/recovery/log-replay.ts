@@ -98,6 +98,7 @@ export class LogReplay {
         ? commandsByGroup(states.group, entry.data)
         : []) {
         this.#countSkipped(commands, states)
+        if (!states.writes(group)) this.#markSkippedBatches(commands, states)
         const state = states.get(group)
         if (state === undefined && log.hasMissedMerge && !log.own.has(group))
           this.outdated.add(group)
@@ -128,6 +129,14 @@ export class LogReplay {
         // The other partitions come from another disk, which may have applied the transaction.
         for (const group of groups) if (log.writes(group)) this.outdated.add(group)
       }
+    }
+  }
+
+  /** Only its anchor can tell whether a batch is a duplicate, so none of its writes is applied. */
+  #markSkippedBatches(commands: readonly Uint8Array[], log: LogState): void {
+    for (const bytes of commands.filter((one) => operationTypeOf(one) === 'write-batch')) {
+      for (const group of groupsOf(decodeCommand(bytes).operation))
+        if (log.writes(group)) this.outdated.add(group)
     }
   }
 }

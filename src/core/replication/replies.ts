@@ -5,7 +5,8 @@ import {
   isDecisionType,
   type Operation
 } from '../../base/protocol/commands/command.ts'
-import { RESULT, type Result } from '../../base/protocol/commands/result.ts'
+import { type KeyResult, RESULT, type Result } from '../../base/protocol/commands/result.ts'
+import type { BatchedWrite, WriteBatch } from '../../base/protocol/commands/write-batch.ts'
 import {
   needsTwoPhases,
   TRANSACTION_ID,
@@ -14,6 +15,7 @@ import {
 } from '../../base/protocol/commit/transaction.ts'
 import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
+import { ONLY_THIS_REQUEST, rejectionReasonOf } from '../../base/protocol/links/rejection-reason.ts'
 import type { Reply } from '../../base/protocol/links/request.ts'
 import { SCAN_REQUEST, type ScanRequest } from '../../base/protocol/reads/scan.ts'
 import { TICK_MS } from '../../base/protocol/timing.ts'
@@ -163,6 +165,31 @@ export function lookupResult(
   { session, seq, operation }: Command
 ): FinalResult | undefined {
   return isDecisionType(operation.type) ? undefined : state.lookup(session, seq)
+}
+
+/** Its client then sends the writes one by one, unless another attempt may have been applied. */
+export const BATCH_SKIPPED = rejected('overloaded', 'no write of the batch can run now', {
+  waitMs: TICK_MS,
+  applied: ONLY_THIS_REQUEST
+})
+
+/**
+ * The writes that a reply to their batch ends, each with its result if the batch has run. The
+ * client sends the other writes again.
+ */
+export function answeredWrites(
+  { writes }: WriteBatch,
+  reply: ReplyContent | undefined
+): readonly (readonly [BatchedWrite, KeyResult?])[] {
+  if (reply && rejectionReasonOf(reply) === 'partition-overloaded') return []
+  const result = reply?.outcome === 'ok' ? RESULT.decode(reply.body) : undefined
+  const answered: [BatchedWrite, KeyResult?][] = []
+  for (const [i, write] of writes.entries()) {
+    if (write === undefined) continue
+    if (result?.type !== 'batched') answered.push([write])
+    else if (result.results[i]) answered.push([write, result.results[i].result])
+  }
+  return answered
 }
 
 /** For a node of 0.6.0 that sends a step of version 6, because it has not seen the upgrade yet. */

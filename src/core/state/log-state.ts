@@ -2,6 +2,8 @@ import { panic, unreachable } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import type { LogChange, NewLog } from '../../base/protocol/cluster/log-change.ts'
 import type { Command, Operation } from '../../base/protocol/commands/command.ts'
+import type { BatchedResult } from '../../base/protocol/commands/result.ts'
+import type { BatchedWrite } from '../../base/protocol/commands/write-batch.ts'
 import { isRoundStep } from '../../base/protocol/commit/round-steps.ts'
 import { isRangeCheck, type Part } from '../../base/protocol/commit/transaction.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
@@ -19,6 +21,7 @@ import { commitInOneEntry, SKIPPED } from './one-entry-commit.ts'
 import { runRoundStep } from './round-steps.ts'
 import { StateDamaged } from './rows/damage.ts'
 import type { ApplyResult, StateMachine } from './state-machine.ts'
+import { runWriteBatch } from './write-batch.ts'
 
 export interface AppliedEntry {
   /** One for each command. */
@@ -249,13 +252,31 @@ export class LogState {
     const state = this.#enter(group, step)
     if (state === undefined) return SKIPPED
     if (command === undefined) return DONE
-    if (!state.history.isRecording) return this.#execute(state, command, step)
     const { operation } = command
+    if (operation.type === 'write-batch')
+      return runWriteBatch(command, operation, state, (write) =>
+        this.#runBatched(command, write, step)
+      )
+    if (!state.history.isRecording) return this.#execute(state, command, step)
     if (step.recordedBytes >= RECORDED_BYTES_MAX && isPostponable(operation)) return POSTPONED
     const before = this.#recordedBytes(state, operation)
     const result = this.#execute(state, command, step)
     step.recordedBytes += this.#recordedBytes(state, operation) - before
     return result
+  }
+
+  /** Returns undefined if the write is skipped. */
+  #runBatched(command: Command, write: BatchedWrite, step: Step): BatchedResult | undefined {
+    const state = this.#enterUnlessChunked(write.group, step)
+    if (state === undefined || step.recordedBytes >= RECORDED_BYTES_MAX) return undefined
+    const before = state.history.recordedBytes
+    const result = state.runBatched(command, write)
+    step.recordedBytes += state.history.recordedBytes - before
+    return result
+  }
+
+  #enterUnlessChunked(group: GroupId, step: Step): StateMachine | undefined {
+    return this.get(group)?.chunks.pending ? undefined : this.#enter(group, step)
   }
 
   /** The bytes that the histories have recorded, in all partitions that the operation may write. */
@@ -269,8 +290,7 @@ export class LogState {
   #execute(state: StateMachine, command: Command, step: Step): ApplyResult {
     const { operation } = command
     if (isRoundStep(operation)) {
-      const enter = (group: GroupId) =>
-        this.get(group)?.chunks.pending ? undefined : this.#enter(group, step)
+      const enter = (group: GroupId) => this.#enterUnlessChunked(group, step)
       return runRoundStep(command, operation, state, enter)
     }
     const isShared = step.body.groups !== undefined

@@ -2,7 +2,8 @@ import { assert, panic } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { type Command, decodeCommand } from '../../base/protocol/commands/command.ts'
-import type { KeyResult, Result } from '../../base/protocol/commands/result.ts'
+import type { BatchedResult, KeyResult, Result } from '../../base/protocol/commands/result.ts'
+import { type BatchedWrite, workOf } from '../../base/protocol/commands/write-batch.ts'
 import { isRoundStep } from '../../base/protocol/commit/round-steps.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
@@ -468,7 +469,10 @@ export class StateMachine {
   run(command: Command): ApplyResult {
     const { operation } = command
     if (this.chunks.pending && !runsBesideChunks(operation)) return { type: 'skipped' }
-    assert(!isRoundStep(operation), 'a step of a round needs the state of its log')
+    assert(
+      !isRoundStep(operation) && operation.type !== 'write-batch',
+      'a command for several partitions needs the state of its log'
+    )
     this.history.beginCommand(command)
     if (isDecision(operation))
       return { type: 'result', result: runDecision(this, command, operation, this.nextContext()) }
@@ -495,6 +499,16 @@ export class StateMachine {
     if (result.type !== 'prepared' && result.type !== 'pending')
       this.storeResult(admission, command.seq, result)
     return { type: 'result', result }
+  }
+
+  /** Runs one write of the batch `command`. Returns undefined if anything is in its way. */
+  runBatched(command: Command, write: BatchedWrite): BatchedResult | undefined {
+    const { barriers, transactions } = this
+    const { operation } = write
+    if (barriers.admit(command, transactions, workOf(write)) !== undefined) return undefined
+    if (transactions.holdsAny && transactions.blockerOf(operation.key)) return undefined
+    this.history.beginCommand(command)
+    return { applied: this.#applied.index, result: this.#keys.apply(operation, this.nextContext()) }
   }
 
   /** Admits a command to its session, unless it is a duplicate or is rejected. */

@@ -3,6 +3,7 @@ import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import { openKeyMesh } from '../../client/keymesh.ts'
 import { type CallContext, createCallContext } from '../../client/operations/call-context.ts'
+import { WriteBatches } from '../../client/operations/write-batches.ts'
 import type { Backend } from './backend.ts'
 
 const random = systemRandom()
@@ -15,7 +16,7 @@ export function clientOf(backend: Backend, trace = ''): KeyMesh {
 }
 
 export function contextOf(backend: Backend, trace = ''): CallContext {
-  return createCallContext({
+  const context = createCallContext({
     call: (operation, options, done) => backend.call(operation, { ...options, trace }, done),
     mergeableGroups: (query) => backend.mergeableGroups(query),
     // The dates of files and jobs must not depend on which node has received the request.
@@ -29,4 +30,6 @@ export function contextOf(backend: Backend, trace = ''): CallContext {
       return backend.map()
     }
   })
+  // The backend checks each write by itself, and then forms the batches.
+  return Object.assign(context, { batches: new WriteBatches(context, () => undefined) })
 }

@@ -1,8 +1,12 @@
+import type { Cancel } from '../../base/platform/clock.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { isDataOperation } from '../../base/protocol/keys/operation.ts'
 import { ChangeFeed } from '../../client/operations/changes/change-feed.ts'
 import { writeFenced } from '../../client/operations/transactions/fenced-write.ts'
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
 import { openWatch } from '../../client/operations/watches/initial-watcher.ts'
+import type { WriteBatches } from '../../client/operations/write-batches.ts'
+import type { CallOperation, OnOutcome } from '../../client/routing/calls/types.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import { createLocalContext } from '../../core/runtime/local-client.ts'
 import type { NodeServer } from '../../core/server/node.ts'
@@ -29,7 +33,7 @@ export function createBackend(server: NodeServer): NodeBackend {
     input: server.input,
     output: server.output,
     sockets: () => (server.access.epoch === 0 ? undefined : server.clientLinks.sockets),
-    call: server.call,
+    call: withBatches(server.call, context.batches),
     transact: (request, call, done) => runTransaction(context, request, call, done),
     lock: (request, call, done) => locks.acquire(request, call, done),
     watch: (request, onChanges) => {
@@ -62,5 +66,16 @@ export function createBackend(server: NodeServer): NodeBackend {
       ...(forWrites ? server.site.writeProblems : [])
     ],
     metrics: () => ''
+  }
+}
+
+/** Lets the single writes of all callers share commands, unless the router must ask the caller. */
+function withBatches(call: Backend['call'], batches: WriteBatches): Backend['call'] {
+  return (request, options, done) => {
+    const any: CallOperation = request
+    if (any.kind !== 'mutate' || !isDataOperation(any.operation) || options.isNeeded !== undefined)
+      return call(request, options, done)
+    const write = { operation: any.operation, options, done: done as OnOutcome<'mutate'> }
+    return batches.send([write])[0] as Cancel
   }
 }

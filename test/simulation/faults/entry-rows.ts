@@ -77,6 +77,7 @@ const ROWS_OF = {
   delete: ownKey,
   increment: ownKey,
   touch: ownKey,
+  'write-batch': keysOfParts,
   claim: idempotencyRows,
   once: ({ operation }, at) => [...ownKey(operation, at), ...idempotencyRows(operation, at)],
   tick: NO_ROWS,

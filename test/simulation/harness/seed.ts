@@ -49,6 +49,7 @@ import { TtlWorkload } from '../workloads/ttl.ts'
 import { verifyIdempotentWorkload } from '../workloads/verify-idempotent.ts'
 import { WatchWorkload } from '../workloads/watches.ts'
 import { checkNobodyStarves } from '../workloads/wide-transactions.ts'
+import { WriteBatchWorkload } from '../workloads/write-batches.ts'
 import { WriteOrderWorkload } from '../workloads/write-order.ts'
 import { type Caller, clientCaller, HttpCaller, withChecks } from './callers.ts'
 import { checkDatesFollowClocks } from './dates.ts'
@@ -161,6 +162,7 @@ class SeedScenario {
   readonly #libraryLocks: LibraryLockWorkload | undefined
   readonly #contention: ContentionWorkload | undefined
   readonly #writeOrder: WriteOrderWorkload | undefined
+  readonly #writeBatches: WriteBatchWorkload | undefined
   readonly #busyCounters: BusyCounterWorkload | undefined
   readonly #historyMode: HistoryMode
   readonly #moments: HistoryWorkload | undefined
@@ -206,6 +208,7 @@ class SeedScenario {
     this.#libraryLocks = this.#drawWorkload(LibraryLockWorkload, 'library locks')
     this.#contention = this.#drawWorkload(ContentionWorkload, 'contention')
     this.#writeOrder = this.#drawWorkload(WriteOrderWorkload, 'write order')
+    this.#writeBatches = this.#drawWorkload(WriteBatchWorkload, 'write batches')
     this.#busyCounters = this.#drawWorkload(BusyCounterWorkload, 'busy counters')
     this.#moments =
       mode === 'off' ? undefined : new HistoryWorkload(this.#cluster, this.#shape.partitions)
@@ -239,6 +242,7 @@ class SeedScenario {
       this.#followerReads,
       this.#staleReads,
       this.#writeOrder,
+      this.#writeBatches,
       this.#busyCounters,
       this.#moments
     ].filter((workload) => workload !== undefined)
@@ -294,6 +298,7 @@ class SeedScenario {
     this.#backups?.start()
     this.#staleReads?.start()
     this.#writeOrder?.start()
+    this.#writeBatches?.start()
     this.#busyCounters?.start()
     this.#moments?.start()
     // The swarm's faults are too short for a disk to count as slow.
@@ -436,6 +441,7 @@ class SeedScenario {
       throw new Violation(`${unread.length} final reads failed after the faults ended`)
     this.#sets?.check()
     this.#writeOrder?.check()
+    this.#writeBatches?.check()
     this.#busyCounters?.check()
     this.#locks?.check()
     this.#libraryLocks?.check()

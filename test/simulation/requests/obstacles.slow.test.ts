@@ -36,7 +36,7 @@ const OBSERVED_MS = 120
 /** A client repeats a refused call until its timeout. */
 const CALL_TIMEOUT_MS = 5_000
 /** A write that is refused has no result. */
-type Answer = Result | { readonly type: 'refused' }
+type Answer = Result | { readonly type: 'refused' | 'skipped' }
 const putOf = (key: Uint8Array) => ({ type: 'put', key, value: utf8('new') }) as const
 const workOn = (key: Uint8Array) => ({ checks: [], writes: [putOf(key)] })
 const partOn = (key: Uint8Array) => ({
@@ -94,7 +94,8 @@ class Fixture {
     const id = { session: 'a'.repeat(32), seq: ++this.#seq, ackedUpTo: 0, knownApplied: 1 }
     this.server.nodeReplicas.get(group)?.mutate(encodeCommand({ ...id, operation }), {
       respond: ({ code, body }) => {
-        result = code === 'unavailable' ? { type: 'refused' } : RESULT.decode(body)
+        if (code === 'overloaded') result = { type: 'skipped' }
+        else result = code === 'unavailable' ? { type: 'refused' } : RESULT.decode(body)
       },
       isExpired: () => false
     })
@@ -192,6 +193,19 @@ function commitInLog(f: Fixture, keys: readonly [Uint8Array, Uint8Array]): strin
   return counts.started > 0 ? 'two-phase' : reactionOf(wait)
 }
 
+/** Increments KEY and a key of another partition. The first is the anchor's. */
+const batchOf = (keys: (f: Fixture) => readonly Uint8Array[]) => (f: Fixture) => {
+  const writes = keys(f).map((key) => ({
+    group: groupOf(key, PARTITIONS),
+    operation: { type: 'increment', key, by: 1 } as const
+  }))
+  const result = f.send({ type: 'write-batch', writes }, writes[0]?.group)()
+  if (result?.type !== 'batched') return result?.type === 'skipped' ? 'split' : 'waits'
+  const skipped = writes.filter((_, i) => result.results[i] === undefined)
+  expect(skipped.filter(({ operation }) => operation.key !== KEY)).toEqual([])
+  return skipped.length > 0 ? 'skips' : 'runs'
+}
+
 const get = (consistency: Consistency) => (f: Fixture) =>
   f.call({ kind: 'get', key: KEY, consistency })
 const scan = (consistency: Consistency) => (f: Fixture) => {
@@ -203,6 +217,8 @@ const scan = (consistency: Consistency) => (f: Fixture) => {
 const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
   put: (f) => reactionOf(f.send(putOf(KEY))),
   increment: (f) => reactionOf(f.send({ type: 'increment', key: KEY, by: 1 })),
+  'anchor of a batch': batchOf((f) => [KEY, keyIn(f.group + 1)]),
+  'other write of a batch': batchOf((f) => [keyIn(f.group - 1), KEY]),
   'single-partition commit': (f) => reactionOf(f.send({ type: 'transact', parts: [partOn(KEY)] })),
   'anchor within a log': (f) => commitInLog(f, [KEY, keyIn(f.group + 1)]),
   'participant within a log': (f) => commitInLog(f, [keyIn(f.group - 1), KEY]),
@@ -227,6 +243,8 @@ const REACTIONS = `
 path                      chunks  expiry  backup     barrier  pess.     intent  lost
 put                       waits   runs    waits      waits    waits     waits   runs
 increment                 waits   runs    waits      waits    waits     waits   refused
+anchor of a batch         split   runs    split      skips    skips     skips   skips
+other write of a batch    skips   runs    skips      skips    skips     skips   skips
 single-partition commit   waits   runs    waits      waits    waits     waits   runs
 anchor within a log       waits   runs    waits      waits    waits     aborts  runs
 participant within a log  waits   runs    two-phase  waits    aborts    aborts  runs

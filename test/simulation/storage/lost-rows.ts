@@ -1,12 +1,11 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import type { Operation } from '../../../src/base/protocol/commands/command.ts'
 import type { RetiredStep } from '../../../src/base/protocol/commit/retired-steps.ts'
 import type { WorkCheck } from '../../../src/base/protocol/commit/transaction.ts'
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
-import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
+import type { CallOf, CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { isSavedRow } from '../../../src/core/state/backup/rows.ts'
 import { isPageRow } from '../../../src/core/state/redis/pages.ts'
 import { DATA_PREFIX, isBlockKey, userKeyOf } from '../../../src/core/state/rows/row-keys.ts'
@@ -146,6 +145,14 @@ export const CASES: {
       prepare: (run) => run.mutate({ ...put('a', '1'), ttlMs: 12_000 }),
       act: (run) => run.mutate({ type: 'touch', key: utf8('a') }) && run.wait(12_000),
       after: {}
+    }
+  ],
+  'write-batch': [
+    { act: (run) => run.batch([increment('a'), increment('b')]), after: { a: '11', b: '12' } },
+    {
+      isBlind: true,
+      act: (run) => run.batch([put('a', 'new'), { type: 'delete', key: utf8('b') }]),
+      after: { a: 'new', b: undefined }
     }
   ],
   claim: NO_VALUES,
@@ -390,9 +397,20 @@ class LossRun {
     return true
   }
 
-  mutate(operation: Exclude<Operation, { type: 'claim' | 'evaluate' }>, group?: GroupId): boolean {
+  mutate(operation: CallOf<'mutate'>['operation'], group?: GroupId): boolean {
     const outcome = this.#call({ kind: 'mutate', operation, ...(group && { group }) })
     return outcome.ok && outcome.kind === 'mutate' && outcome.result.type !== 'refused'
+  }
+
+  batch(operations: readonly DataOperation[]): boolean {
+    const writes = operations.map((operation) => ({
+      group: groupOfPartition(partitionOf(operation.key, PARTITIONS)),
+      operation
+    }))
+    const operation = { type: 'write-batch', writes } as const
+    const outcome = this.#call({ kind: 'write-batch', group: groupOf('a'), operation })
+    if (!outcome.ok || outcome.kind !== 'write-batch') return false
+    return writes.every((_, i) => (outcome.outcomes[i]?.result.type ?? 'refused') !== 'refused')
   }
 
   idempotency() {

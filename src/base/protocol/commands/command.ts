@@ -10,10 +10,11 @@ import {
 import { type Union, union, variant } from '../encoding/union.ts'
 import { readSession, SESSION_BYTES, type SessionId, writeSession } from '../ids.ts'
 import { DATA_CODECS, type DataOperation } from '../keys/operation.ts'
-import { COMMAND_BYTES_MAX } from '../limits.ts'
+import { BATCH_WRITES_MAX, COMMAND_BYTES_MAX } from '../limits.ts'
 import { IDEMPOTENT_REQUEST, type IdempotentRequest } from './idempotency.ts'
 import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
+import { WRITE_BATCH_CODEC, type WriteBatch } from './write-batch.ts'
 
 /**
  * An operation with the numbers that make it apply exactly once:
@@ -38,6 +39,7 @@ export interface Command {
 
 export type Operation =
   | DataOperation
+  | WriteBatch
   | CloseSession
   | TransactionOperation
   | RetiredStep
@@ -55,6 +57,7 @@ const CODECS = {
   ...DATA_CODECS,
   ...LOCK_CODECS,
   ...INTERNAL_CODECS,
+  'write-batch': WRITE_BATCH_CODEC,
   transact: TRANSACT_CODEC,
   'close-session': variant(96)
 }
@@ -107,6 +110,8 @@ export function decodeCommand(bytes: Uint8Array): Command {
   const operation = CODEC.read(reader)
   let command: Command = { session, seq, ackedUpTo, knownApplied, operation }
   if (flags & HAS_BARRIER) command = { ...command, barrier: readSession(reader) }
+  if (flags & HAS_PREDECESSORS && operation.type === 'write-batch')
+    throw new Malformed('a write-batch command cannot have predecessors')
   if (flags & HAS_PREDECESSORS) command = { ...command, predecessors: PREDECESSORS.read(reader) }
   if (flags & HAS_ONCE && !ONCE_TYPES.includes(operation.type))
     throw new Malformed(`a ${operation.type} command cannot have an idempotency key`)
@@ -123,11 +128,21 @@ export function sessionOf(bytes: Uint8Array): SessionId | undefined {
 }
 
 /** Peeks at the operation type of an encoded command. Returns undefined for an unknown tag. */
-export function operationTypeOf(bytes: Uint8Array): Operation['type'] | undefined {
+export const operationTypeOf = (bytes: Uint8Array): Operation['type'] | undefined =>
+  CODEC.nameOf(bytes[tagOffsetOf(bytes)] ?? 0)
+
+/** Peeks at the number of writes of an encoded `write-batch`. It is 1 for any other command. */
+export function batchSizeOf(bytes: Uint8Array): number {
+  const at = tagOffsetOf(bytes)
+  if (bytes[at] !== WRITE_BATCH_CODEC.tag) return 1
+  return Math.max(1, Math.min(bytes[at + 1] ?? 0, BATCH_WRITES_MAX))
+}
+
+function tagOffsetOf(bytes: Uint8Array): number {
   let at = 1 + SESSION_BYTES
   // Skip three varints. Each ends with its first byte below 128.
   for (let numbers = 0; numbers < 3; numbers++) while ((bytes[at++] ?? 0) >= 0x80);
-  return CODEC.nameOf(bytes[at] ?? 0)
+  return at
 }
 
 /**

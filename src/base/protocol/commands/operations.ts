@@ -5,6 +5,7 @@ import { type DataOperation, isDataOperation, WRITES } from '../keys/operation.t
 import { REQUESTS, type Request, type Sender } from '../links/request.ts'
 import { type Operation, operationTypeOf } from './command.ts'
 import type { LockName } from './lock.ts'
+import { type WriteBatch, workOf } from './write-batch.ts'
 
 /**
  * The rank of an operation on a disk that is short of space. One that `grows` the data needs a disk
@@ -43,6 +44,10 @@ function partsOfRound({ chains }: { readonly chains: readonly Chain[] }): readon
 const asWork = (write: DataOperation): readonly Work[] => [{ checks: NONE, writes: [write] }]
 const spaceOfWork = (parts: readonly Work[]): Space =>
   parts.some(({ writes }) => writes.some(({ type }) => WRITES[type].createsKey)) ? 'grows' : 'keeps'
+const partsOfBatch = ({ writes }: WriteBatch): readonly LocatedWork[] =>
+  writes.filter((write) => write !== undefined).map(workOf)
+const hasOnlyDeletes = ({ writes }: WriteBatch): boolean =>
+  writes.every((write) => write === undefined || write.operation.type === 'delete')
 
 const INTERNAL = {
   sender: 'node',
@@ -65,6 +70,12 @@ export const OPERATIONS = {
   delete: { ...WRITE, space: 'frees' },
   increment: WRITE,
   touch: { ...WRITE, space: 'keeps' },
+  // The leader prices each write of a batch as a command of its own, and counts it as such.
+  'write-batch': {
+    ...CLIENT,
+    space: (batch) => (hasOnlyDeletes(batch) ? 'frees' : spaceOfWork(partsOfBatch(batch))),
+    parts: partsOfBatch
+  },
   // A client that chose the idempotency key could read another user's stored response.
   claim: {
     ...INTERNAL,

@@ -16,6 +16,7 @@ import { type UnionOf, union, variant } from '../encoding/union.ts'
 import type { Stamp } from '../history/stamp.ts'
 import { type GroupId, HEX_ID } from '../ids.ts'
 import {
+  BATCH_WRITES_MAX,
   PART_OPERATIONS_MAX,
   ROUND_MEMBERS_MAX,
   TRANSACTION_BYTES_MAX,
@@ -116,6 +117,25 @@ const KEY_RESULTS = {
 
 const unknownResult = (tag: number): string => `unknown result ${tag}`
 const KEY_RESULT = union('type', KEY_RESULTS, unknownResult)
+
+/** The result of one write of a batch, and the index at which its partition has applied it. */
+export interface BatchedResult {
+  readonly applied: number
+  readonly result: KeyResult
+}
+
+/** Layout: the index and the result, or only 0 for a skipped write. */
+const BATCHED_RESULT = layout<BatchedResult | undefined>({
+  size: 34,
+  write(writer, batched) {
+    writer.varint(batched?.applied ?? 0)
+    if (batched !== undefined) KEY_RESULT.write(writer, batched.result)
+  },
+  read(reader) {
+    const applied = reader.varint()
+    return applied === 0 ? undefined : { applied, result: KEY_RESULT.read(reader) }
+  }
+})
 
 /** A participant's yes vote in two-phase commit. */
 export interface Vote {
@@ -280,6 +300,8 @@ export const RESULT = union(
     ...KEY_RESULTS,
     ...TRANSACTION_RESULTS,
     ...LOCK_RESULTS,
+    /** One element for each write of a batch. It is undefined if the write was skipped. */
+    batched: variant(27, { results: list(BATCH_WRITES_MAX, BATCHED_RESULT) }),
     /** The encoded replies to the Redis commands of an `evaluate` command. */
     evaluated: variant(40, { replies: bytes() })
   },

@@ -5,6 +5,7 @@ import {
   type Operation,
   operationTypeOf
 } from '../commands/command.ts'
+import { WRITE_BATCHES_SINCE } from '../commands/write-batch.ts'
 import { settingsSince } from '../settings/table.ts'
 import { PROTOCOL_VERSION } from './handshake.ts'
 import type { Request, RequestKind } from './request.ts'
@@ -19,7 +20,8 @@ import type { Request, RequestKind } from './request.ts'
 
 const NEW_FRAMES: { readonly [kind: number]: number } = {}
 const NEW_OPERATIONS: { readonly [Type in Operation['type']]?: number } = {
-  'copy-target': COPY_TARGETS_SINCE
+  'copy-target': COPY_TARGETS_SINCE,
+  'write-batch': WRITE_BATCHES_SINCE
 }
 const NEW_REQUESTS: { readonly [Kind in RequestKind]?: number } = {}
 

@@ -35,7 +35,8 @@ import {
   readMutation,
   readScan,
   readTransaction,
-  readWaitEnd
+  readWaitEnd,
+  readWriteBatch
 } from './reply.ts'
 import type { CallKind, CallOperation, RequestOptions } from './types.ts'
 
@@ -68,6 +69,7 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
     decode: readMergedScan
   },
   mutate: { ...COMMAND, decode: readMutation },
+  'write-batch': { ...COMMAND, decode: readWriteBatch },
   transact: { ...COMMAND, target: () => SYSTEM_GROUP, decode: readTransaction },
   'mutate-lock': { ...COMMAND, decode: readLock },
   'lock-view': {

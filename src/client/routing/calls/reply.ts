@@ -38,6 +38,22 @@ export function readMutation(
   return { ok: true, kind: 'mutate', result, group, applied }
 }
 
+export function readWriteBatch(
+  { applied, body }: Reply,
+  { group }: GroupRoute,
+  { operation }: Call
+): CallOutcome<'write-batch'> {
+  const { writes } = (operation as CallOf<'write-batch'>).operation
+  const batched = decodeResult(body)
+  if (batched.type !== 'batched' || batched.results.length !== writes.length)
+    throw new Malformed('the results do not match the batch')
+  const outcomes = writes.map((write, i) => {
+    const own = batched.results[i]
+    return write && own && ({ ok: true, kind: 'mutate', group: write.group, ...own } as const)
+  })
+  return { ok: true, kind: 'write-batch', group, applied, outcomes }
+}
+
 export function readClaim(
   { applied, body }: Reply,
   { group }: GroupRoute,

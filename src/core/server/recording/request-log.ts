@@ -1,13 +1,15 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger, LogLevel } from '../../../base/platform/logger.ts'
 import { OperationMetrics } from '../../../base/platform/metrics.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { Malformed, unlessMalformed } from '../../../base/protocol/bytes.ts'
 import {
   decodeCommand,
   isPrepareType,
+  operationBytes,
   operationTypeOf
 } from '../../../base/protocol/commands/command.ts'
 import { keyOf, partsOf } from '../../../base/protocol/commands/operations.ts'
+import type { BatchedWrite } from '../../../base/protocol/commands/write-batch.ts'
 import { CODES } from '../../../base/protocol/errors.ts'
 import { partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { keyFields, withoutUserData } from '../../../base/protocol/keys/redaction.ts'
@@ -25,6 +27,7 @@ import type {
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { Caller } from '../../mesh/links/seed-and-member-links.ts'
 import type { NodeReplicas } from '../../replication/node-replicas.ts'
+import { answeredWrites, type ReplyContent } from '../../replication/replies.ts'
 import { WORK } from './partition-work.ts'
 import { RequestRecords } from './requests.ts'
 import { TransferImpact } from './transfer-impact.ts'
@@ -46,7 +49,10 @@ interface FinishedRequest {
   readonly request: Request
   /** An error code, `ok`, or `given_up` if the request was cancelled. */
   readonly result: string
+  readonly answer: ReplyContent
   readonly startedAt: number
+  /** Set if the record stands for only this write of a batch. */
+  readonly write?: BatchedWrite
 }
 
 type Fields = Readonly<Record<string, unknown>>
@@ -92,33 +98,45 @@ export class RequestLog {
     this.#verbose = logger.isEnabled?.('debug') ?? false
   }
 
-  #sample(request: Request, now: number): void {
-    const { kind, group, body } = request
-    const keys = keysOfServed(request)
-    const written = keys.length * WORK.write + body.length * WORK.perWrittenByte
+  #sample(record: FinishedRequest, now: number): void {
+    const { request, write } = record
+    const { kind, group } = request
+    const keys = write ? [write.operation.key] : keysOfServed(request)
+    const written = keys.length * WORK.write + bytesOf(record) * WORK.perWrittenByte
     this.records.addSample(keys, kind === 'mutate' ? written : keys.length * WORK.read, now)
     if (kind === 'scan') this.records.work.add(partitionOfGroup(group), WORK.page, undefined, now)
   }
 
+  /** Each write of a batch counts as a request. A skipped one counts when it comes again. */
   record(record: FinishedRequest): void {
-    const { caller, request, result, startedAt } = record
+    const { request, answer } = record
     const now = this.#clock.monotonic()
     const kind = kindOf(request)
+    const command =
+      kind === 'write-batch' ? unlessMalformed(() => decodeCommand(request.body)) : undefined
+    if (command?.operation.type !== 'write-batch') return this.#record(record, kind, now)
+    for (const [write] of answeredWrites(command.operation, answer))
+      this.#record({ ...record, write }, write.operation.type, now)
+  }
+
+  #record(record: FinishedRequest, kind: string, now: number): void {
+    const { caller, request, result, startedAt } = record
+    const { group } = record.write ?? request
     this.stats[caller].record(kind, result, now - startedAt)
     // Such a request covers many groups, and names only one of them.
-    if (!isScanOfMany(request.kind)) this.records.load?.count(request.group, kind, result)
+    if (!isScanOfMany(request.kind)) this.records.load?.count(group, kind, result)
     // The coordinator of a transaction counts the keys of all its parts.
     if (this.records.keys.isDue() && result === 'ok' && !isPrepareType(kind))
-      this.#sample(request, now)
+      this.#sample(record, now)
     this.finished++
     if (result === 'overloaded') this.shed++
     const isTimed = !REQUESTS[request.kind].isLongPoll && kind !== 'inspect'
     if (isTimed && caller === 'client') this.#countResult(result)
-    if (isTimed && request.group !== SYSTEM_GROUP) this.transferImpact.record(now - startedAt)
+    if (isTimed && group !== SYSTEM_GROUP) this.transferImpact.record(now - startedAt)
     if (isTimed && now - startedAt >= this.#slowMs) {
       this.#slowRequests.log('warn', 'slow request', () => {
         const fields = this.#requestFields(record, now)
-        this.records.addSlow(fields, keyOfRequest(request), now)
+        this.records.addSlow(fields, keyOfRequest(record), now)
         return fields
       })
     } else if (this.#verbose) {
@@ -154,6 +172,13 @@ export class RequestLog {
     outcome: CallOutcome,
     startedAt: number
   ): void {
+    if (operation.kind === 'write-batch') {
+      for (const [i, write] of operation.operation.writes.entries()) {
+        const own = outcome.ok && outcome.kind === 'write-batch' ? outcome.outcomes[i] : outcome
+        if (write && own) this.#recordCall({ kind: 'mutate', ...write }, call, own, startedAt)
+      }
+      return
+    }
     const tookMs = this.#clock.monotonic() - startedAt
     this.finished++
     if (!outcome.ok && outcome.failure.code === 'overloaded') this.shed++
@@ -172,16 +197,18 @@ export class RequestLog {
     }
   }
 
-  #requestFields({ caller, request, result, startedAt }: FinishedRequest, now: number): Fields {
-    const { kind, group, trace, body, consistency } = request
+  #requestFields(record: FinishedRequest, now: number): Fields {
+    const { caller, request, result, startedAt, write } = record
+    const { kind, trace, consistency } = request
+    const { group } = write ?? request
     const isStrong = (kind === 'get' || kind === 'get-many') && consistency === 'strong'
     const since = this.#nodeReplicas.counts.leaderSince.get(group)
     return {
       door: caller,
-      kind: kindOf(request),
+      kind: write?.operation.type ?? kindOf(request),
       group,
-      ...keyFields(keyOfRequest(request)),
-      bytes: body.length,
+      ...keyFields(keyOfRequest(record)),
+      bytes: bytesOf(record),
       code: result,
       ...(trace === '' ? {} : { trace }),
       tookMs: rounded(now - startedAt),
@@ -263,7 +290,12 @@ function kindOf({ kind, consistency, body }: Request): string {
   return consistency === 'session' ? 'get-session' : 'get-eventual'
 }
 
-function keyOfRequest({ kind, body }: Request): Uint8Array | undefined {
+const bytesOf = ({ request, write }: FinishedRequest): number =>
+  write ? operationBytes(write.operation) : request.body.length
+
+function keyOfRequest({ request, write }: FinishedRequest): Uint8Array | undefined {
+  const { kind, body } = request
+  if (write !== undefined) return write.operation.key
   if (kind === 'get') return body
   if (kind !== 'mutate') return undefined
   try {

@@ -77,7 +77,7 @@ export class ActiveRequest implements Responder {
     this.cost = cost
     this.#isRead = request.kind !== 'mutate'
     this.bytes = request.body.length
-    this.weight = 1 + Math.floor(this.bytes / BYTES_PER_WEIGHT)
+    this.weight = (this.#isRead ? 1 : cost) + Math.floor(this.bytes / BYTES_PER_WEIGHT)
     this.deadline = now + request.timeoutMs
     this.#respond = respond
   }

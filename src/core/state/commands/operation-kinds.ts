@@ -6,6 +6,7 @@ import {
   type Operation
 } from '../../../base/protocol/commands/command.ts'
 import type { EvictSessions } from '../../../base/protocol/commands/internal-operations.ts'
+import type { WriteBatch } from '../../../base/protocol/commands/write-batch.ts'
 import type { RetiredStep } from '../../../base/protocol/commit/retired-steps.ts'
 import type { RoundStep } from '../../../base/protocol/commit/round-steps.ts'
 import type { TransactionOperation } from '../../../base/protocol/commit/transaction.ts'
@@ -30,6 +31,7 @@ export type SessionOperation = Exclude<
   | LogOperation
   | RoundStep
   | SessionEnd
+  | WriteBatch
 >
 
 export function isDecision(operation: Operation): operation is DecisionOperation {

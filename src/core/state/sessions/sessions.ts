@@ -495,6 +495,7 @@ function newSession(id: SessionId, minKnownApplied: number, context: CommandPosi
 function keysIn(result: Result): number {
   if (result.type === 'evaluated')
     return 1 + Math.floor(result.replies.length / REPLY_BYTES_PER_KEY)
+  if (result.type === 'batched') return 1 + result.results.length
   if (result.type !== 'transacted') return 1
   return result.votes.reduce((sum, { results }) => sum + results.length + 1, 1)
 }

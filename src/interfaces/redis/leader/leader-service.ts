@@ -160,11 +160,19 @@ export class LeaderService {
     if (this.#partitions.get(replica)?.writes.postpones(write)) return true
     const type = operationTypeOf(command)
     if (type !== 'transact' && type !== 'prepare-round' && type !== 'resolve-round') return false
-    for (const [{ log, group }, { writes }] of this.#partitions) {
-      if (writes.isPostponing && log === replica.log && hasPart(command, group))
-        return writes.postpones(write)
-    }
-    return false
+    return this.#postponingQueue(replica, command)?.postpones(write) ?? false
+  }
+
+  /** Whether the anchor of a batch of writes, or another of its partitions, postpones writes. */
+  stopsBatch(anchor: Replica, command: Uint8Array): boolean {
+    if (this.#partitions.get(anchor)?.writes.isPostponing) return true
+    return this.#postponingQueue(anchor, command) !== undefined
+  }
+
+  #postponingQueue(replica: Replica, command: Uint8Array): WriteQueue | undefined {
+    for (const [{ log, group }, { writes }] of this.#partitions)
+      if (writes.isPostponing && log === replica.log && hasPart(command, group)) return writes
+    return undefined
   }
 
   /** See `LongWrite.awaitsCommit`. */

@@ -8,6 +8,7 @@ import {
 import type { Result, Vote } from '../../../../src/base/protocol/commands/result.ts'
 import type { Part, TransactionId } from '../../../../src/base/protocol/commit/transaction.ts'
 import type { GroupId, ReplicaId } from '../../../../src/base/protocol/ids.ts'
+import { BATCH_WRITES_MAX } from '../../../../src/base/protocol/limits.ts'
 import type { Entry, Index, Term } from '../../../../src/core/raft/types.ts'
 import type { LogPort } from '../../../../src/core/replication/partition/replica-port.ts'
 import { decodeBody, encodeBody } from '../../../../src/core/state/log/log-entry.ts'
@@ -29,7 +30,7 @@ export interface PartitionEntry {
 
 /**
  * Divides an entry among the partitions that it advanced. A transaction within the log, or a step
- * of a round, appears in each as a command for that one part.
+ * of a round, appears in each as a command for that one part. So does each write of a batch.
  */
 export function partitionEntries(
   { group: host, id }: LogPort,
@@ -51,6 +52,16 @@ export function partitionEntries(
     const answer = results[i] as ApplyResult
     const type = operationTypeOf(bytes)
     if (bytes.length === 0 || answer.type === 'skipped' || type === 'change-log') continue
+    if (type === 'write-batch') {
+      const command = decodeCommand(bytes)
+      const empty = encodeCommand({ ...command, operation: { type, writes: [] } })
+      add(body?.groups?.[i] ?? host, empty, answer)
+      for (const [group, write, result] of answer.type === 'result'
+        ? unbatched(command, answer.result)
+        : [])
+        add(group, encodeCommand(write), { type: 'result', result })
+      continue
+    }
     const isDivided =
       type?.endsWith('-round') || (type === 'transact' && body?.groups !== undefined)
     const result = answer.type === 'result' ? answer.result : undefined
@@ -71,6 +82,26 @@ export function partitionEntries(
 }
 
 type Share = readonly [GroupId, Command, Result]
+
+/** The writes that a batch has run, each with an id of its own that a duplicate repeats. */
+function unbatched(
+  { session, seq, barrier, operation }: Command,
+  result: Result
+): readonly Share[] {
+  if (operation.type !== 'write-batch' || result.type !== 'batched') return []
+  const header = {
+    session: [...session].reverse().join(''),
+    ackedUpTo: 0,
+    knownApplied: 0,
+    barrier
+  }
+  return operation.writes.flatMap((write, i): Share[] => {
+    const batched = result.results[i]
+    if (write === undefined || batched === undefined) return []
+    const own = { ...header, seq: seq * BATCH_WRITES_MAX + i, operation: write.operation }
+    return [[write.group, own, batched.result]]
+  })
+}
 
 /** The commands by which single partitions would have done the same, if there are several. */
 function divided(command: Command, result: Result): readonly Share[] | undefined {

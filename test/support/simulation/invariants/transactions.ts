@@ -249,6 +249,8 @@ export class TransactionInvariants {
     switch (operation.type) {
       case 'once':
         return this.#onWrite(step, operation.operation)
+      case 'write-batch':
+        return this.#onWriteBatch(step, operation)
       case 'store-batch':
         return this.#onBatch(step, operation)
       case 'store-chunks':
@@ -304,6 +306,19 @@ export class TransactionInvariants {
     const part: Part = { checks: [], changes: [change], written: new Set([change.key]) }
     this.#checkFree(parts, transactionName(command), part)
     this.keys.record(part.changes)
+  }
+
+  #onWriteBatch(step: ExecutedCommand, { writes }: Of<'write-batch'>): void {
+    if (step.result.type !== 'batched') return
+    for (const [i, batched] of step.result.results.entries()) {
+      const write = writes[i]
+      // A duplicate advances only the anchor.
+      const share = write && step.shareOf(write.group)
+      if (batched === undefined || write === undefined || share === undefined) continue
+      const parts = this.#partsOf(write.group)
+      this.#onWrite({ ...step, ...share, parts, result: batched.result }, write.operation)
+      this.#expire(parts)
+    }
   }
 
   /** A batch of Redis commands must satisfy the rules of a transaction in one group. */
