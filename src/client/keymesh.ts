@@ -85,7 +85,7 @@ import { type CallContext, createCallContext } from './operations/call-context.t
 import { leftCallback, outsideTransactions } from './operations/callback-context.ts'
 import type { LockManager } from './operations/locks/lock-manager.ts'
 import type { LockOutcome } from './operations/locks/lock-renewal.ts'
-import { type WriteLimits, WriteOrder } from './operations/order/write-order.ts'
+import { WriteOrder } from './operations/order/write-order.ts'
 import { type ReadManyOutcome, readMany } from './operations/transactions/consistent-get.ts'
 import {
   asPlainWrite,
@@ -99,6 +99,7 @@ import type {
 } from './operations/transactions/transaction-steps.ts'
 import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/calls/types.ts'
 import type { RequestRouter } from './routing/request-router.ts'
+import type { CallLimits } from './routing/window/waiting-call.ts'
 import {
   enclosingAttempt,
   joinRead,
@@ -552,7 +553,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return toPromise(checked.signal, start, !limits.queues)
   }
 
-  #limitsOf({ timeout, retryOverloaded }: CheckedOptions): Required<WriteLimits> {
+  #limitsOf({ timeout, retryOverloaded }: CheckedOptions): Required<CallLimits> {
     const queues = retryOverloaded ?? this.#defaults.retryOverloaded ?? true
     const hasFixedDeadline = timeout !== undefined
     return { timeoutMs: timeout ?? this.#defaults.timeoutMs, queues, hasFixedDeadline }

@@ -1,6 +1,7 @@
 import { queryObjects } from 'node:v8'
 import { expect, test } from 'vitest'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { BATCH_WRITES_MAX } from '../../../src/base/protocol/limits.ts'
 import type { KeyMesh, Lock } from '../../../src/client/api/api.ts'
 import {
   errorOf,
@@ -103,13 +104,34 @@ test('a key that only an unused branch writes keeps its order', async () => {
   })
 })
 
-test('64 batches that increment a key share a round trip', async () => {
-  await runProgram('pipeline', ONE_LOG, async (program) => {
+const TOGETHER: Record<string, (kv: KeyMesh, i: number) => Promise<unknown>> = {
+  puts: (kv, i) => kv.put('key', i),
+  increments: (kv) => kv.increment('key'),
+  'batches with an increment': (kv, i) => kv.batch([orderOf(i), { increment: 'key' }])
+}
+
+test.each(Object.entries(TOGETHER))('64 callers of %s share each round trip', async (_, write) => {
+  await runProgram('together', ONE_LOG, async (program) => {
     const { clients, runtime } = program
+    await write(clients[0], 0)
     await moveAway(program, 200)
     const start = runtime.now()
-    await Promise.all(upTo(64).map((i) => clients[0].batch([orderOf(i), { increment: 'key' }])))
-    expect(runtime.now() - start).toBeLessThan(400)
+    const caller = async (i: number): Promise<void> => {
+      for (const _ of upTo(4)) await write(clients[0], i)
+    }
+    await Promise.all(upTo(64).map(caller))
+    expect(runtime.now() - start).toBeLessThan(5 * 200)
+  })
+})
+
+test('3,000 increments of a key need one round trip for each command', async () => {
+  await runProgram('runs', ONE_LOG, async (program) => {
+    const { clients, runtime } = program
+    await moveAway(program, 300)
+    const start = runtime.now()
+    const results = await Promise.all(upTo(3_000).map(() => clients[0].increment('key')))
+    expect(results.map(({ value }) => value)).toEqual(upTo(3_000))
+    expect(runtime.now() - start).toBeLessThan((3_000 / BATCH_WRITES_MAX + 2) * 310)
   })
 })
 
@@ -156,7 +178,7 @@ test('a write that waits obeys its own timeout and signal, and delays no other k
     const start = program.runtime.now()
     expect(await aborted).toBe('enough')
     const other = kv.put('other', 1)
-    expect(await late).toMatchObject({ code: 'unavailable', message: /an earlier write/ })
+    expect(await late).toMatchObject({ outcome: 'not_applied', retryable: true })
     expect(program.runtime.now() - start).toBeLessThan(400)
     await other
     expect(program.runtime.now() - start).toBeLessThan(1_500)
@@ -214,7 +236,7 @@ test('a burst on one key is refused in part, and leaves no outcome unknown', asy
     await moveAway(program, 200)
     const calls = upTo(4_000).map(() => errorOf(kv.increment('key', 1, { timeout: 1_000 })))
     const errors = (await Promise.all(calls)).filter((error) => error instanceof Error)
-    expect(new Set(errors.map((error) => Object(error).code))).toEqual(new Set(['overloaded']))
+    expect(new Set(errors.map((error) => Object(error).outcome))).toEqual(new Set(['not_applied']))
     expect(await kv.get('key')).toBe(4_000 - errors.length)
   })
 })
@@ -335,7 +357,9 @@ test('progress on other keys does not prolong the writes of an unavailable key',
     cluster.nodes.find(({ server }) => server?.nodeReplicas.get(group)?.isLeader)?.kill()
     const start = runtime.now()
     let errors: unknown[] | undefined
-    void Promise.all(upTo(10).map((i) => errorOf(kv.put(TOTAL, i)))).then((all) => {
+    const write = (value: number): Promise<unknown> =>
+      value % 2 === 0 ? kv.put(TOTAL, value) : kv.batch([{ put: TOTAL, value }])
+    void Promise.all(upTo(10).map((i) => errorOf(write(i)))).then((all) => {
       errors = all
     })
     let succeeded = 0
@@ -343,8 +367,8 @@ test('progress on other keys does not prolong the writes of an unavailable key',
       for (const i of [0, 1, 2]) kv.put(keyIn(i, 'other'), 1).then(() => succeeded++, String)
       await runtime.sleep(100)
     }
-    expect(errors.slice(1)).toMatchObject(upTo(9).map(() => ({ code: 'unavailable' })))
-    expect(errors[0]).toBeInstanceOf(Error)
+    const code = expect.stringMatching(/unavailable|unknown_outcome/)
+    expect(errors).toMatchObject(upTo(10).map(() => ({ code })))
     expect(succeeded).toBeGreaterThan(10)
     expect(runtime.now() - start).toBeLessThan(6_000)
   })
@@ -376,7 +400,7 @@ test('a steady stream of writes to one key does not retain those that have ended
     let last: Promise<unknown> | undefined
     for (let i = 0; i < 500; i++) {
       last = kv.put('key', i, { signal: new AbortController().signal })
-      await program.runtime.sleep(i % 10 === 0 ? 250 : 0)
+      await program.runtime.sleep(2)
     }
     expect(queryObjects(AbortSignal, { format: 'count' }) - before).toBeLessThan(50)
     await last

@@ -20,6 +20,7 @@ const TIMEOUT_MS = 4_000
 const SERIES_EVERY_MS = 1_000
 const WRITES_MAX = 12
 const PAUSE_MS_MAX = 40
+const REFUSALS: readonly Failure['code'][] = ['out_of_bounds', 'not_a_number']
 
 /** The writes of a few new keys by one process. */
 interface Series {
@@ -43,13 +44,15 @@ interface Condition {
   readonly otherwise: readonly DataOperation[]
 }
 
-type Done = (effects: readonly OrderedWrite[]) => void
+type Done = (effects: readonly OrderedWrite[], failed?: Failure) => void
 
 /**
  * Goal: a client's writes to a key take effect in the order in which they were made. Method: a
  * client makes a series of writes and transactions on a few keys, without waiting for any.
  */
 export class WriteOrderWorkload implements Workload {
+  /** The calls that the cluster has not decided, unless they were cancelled. */
+  readonly undecided: { readonly keys: readonly Uint8Array[]; readonly failed: Failure }[] = []
   readonly #workers: Workers
   readonly #clients: readonly SimulatedClient[]
   readonly #hasLargeValues: boolean
@@ -71,8 +74,8 @@ export class WriteOrderWorkload implements Workload {
     return this.#series.reduce((sum, one) => sum + (one.process.alive ? one.unfinished : 0), 0)
   }
 
-  start(): void {
-    this.#workers.every(SERIES_EVERY_MS, () => this.#begin())
+  start(seriesEveryMs = SERIES_EVERY_MS): void {
+    this.#workers.every(seriesEveryMs, () => this.#begin())
   }
 
   stop(): void {
@@ -118,7 +121,10 @@ export class WriteOrderWorkload implements Workload {
     })
     // The process may die before the outcome.
     const index = effects.push(unknown(writes).map(marked)) - 1
-    const done: Done = (known) => {
+    const isCancelled = random.below(30) === 0
+    const done: Done = (known, failed) => {
+      if (failed && !isCancelled && !REFUSALS.includes(failed.code))
+        this.undecided.push({ keys: keysOf(writes, transaction), failed })
       effects[index] = known.map(marked)
       series.unfinished--
     }
@@ -126,7 +132,7 @@ export class WriteOrderWorkload implements Workload {
     const cancel = transaction
       ? transact(series.order, transaction, done)
       : mutate(series.order, writes, done)
-    if (random.below(30) === 0) process.timers.after(random.below(PAUSE_MS_MAX), cancel)
+    if (isCancelled) process.timers.after(random.below(PAUSE_MS_MAX), cancel)
   }
 
   #drawTransaction(keys: readonly Uint8Array[]): Transaction {
@@ -163,7 +169,7 @@ export class WriteOrderWorkload implements Workload {
 function mutate(order: WriteOrder, writes: readonly DataOperation[], done: Done): Cancel {
   const operation = writes[0] as DataOperation
   return order.mutate(operation, { timeoutMs: TIMEOUT_MS, queues: true }, (outcome) =>
-    done(outcome.ok ? [{ operation, result: outcome.result }] : failed(writes, outcome.failure))
+    outcome.ok ? done([{ operation, result: outcome.result }]) : fail(writes, outcome.failure, done)
   )
 }
 
@@ -175,7 +181,7 @@ function transact(order: WriteOrder, transaction: Transaction, done: Done): Canc
     otherwise: condition ? [...condition.otherwise, ...ownSteps] : []
   }
   return order.transact(request, { timeoutMs: TIMEOUT_MS }, (outcome) => {
-    if (!outcome.ok) return done(failed(possibleWrites(transaction), outcome.failure))
+    if (!outcome.ok) return fail(possibleWrites(transaction), outcome.failure, done)
     const effectOf = (operation: DataOperation, i: number): OrderedWrite => ({
       operation,
       result: outcome.results[i] as KeyResult,
@@ -197,5 +203,10 @@ const onlyIncrements = (transaction: Transaction, key: Uint8Array): boolean =>
 const unknown = (writes: readonly DataOperation[]): readonly OrderedWrite[] =>
   writes.map((operation) => ({ operation, result: 'unknown' }))
 
-const failed = (writes: readonly DataOperation[], { outcome }: Failure): readonly OrderedWrite[] =>
-  outcome === 'unknown' ? unknown(writes) : []
+const fail = (writes: readonly DataOperation[], failed: Failure, done: Done): void =>
+  done(failed.outcome === 'unknown' ? unknown(writes) : [], failed)
+
+const keysOf = (writes: readonly DataOperation[], transaction: Transaction | undefined) =>
+  [...writes, ...(transaction?.ownSteps ?? []), transaction?.condition ?? []]
+    .flat()
+    .map(({ key }) => key)

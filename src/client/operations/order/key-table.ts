@@ -21,8 +21,6 @@ type QueueName = 'writes' | 'turns'
 /** All that a client knows of one key. */
 export interface KeyRecord extends Record<QueueName, KeyQueue | undefined> {
   readonly name: string
-  /** When the cluster last answered a write that others waited for. */
-  answeredAt: number
   lastWrite: CommittedWrite | undefined
   /** Grows with the key's conflicts and increments. */
   score: number
@@ -67,6 +65,8 @@ export interface Place {
 
 /** A fair lock with shared holders: a list in the order of arrival, which begins with them. */
 class KeyQueue {
+  /** Whether the last holder got no answer. */
+  isStalled = false
   #last: Place | undefined
   #firstWaiter: Place | undefined
 
@@ -193,7 +193,6 @@ const newRecord = (name: string): KeyRecord => ({
   name,
   writes: undefined,
   turns: undefined,
-  answeredAt: Number.NEGATIVE_INFINITY,
   lastWrite: undefined,
   score: 0,
   contendedUntil: Number.NEGATIVE_INFINITY

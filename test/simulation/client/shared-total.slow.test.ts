@@ -1,0 +1,106 @@
+import { expect, test } from 'vitest'
+import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { hasCode } from '../../../src/client/index.ts'
+import {
+  errorOf,
+  keyIn,
+  LOG_COUNTS,
+  PARTITIONS,
+  type Program,
+  runProgram
+} from '../../support/simulation/program.ts'
+
+// A total that all orders increment must not make one order depend on another.
+
+const TOTAL = keyIn(0, 'total')
+/** Each partition is alone on its node. */
+const APART = { nodes: PARTITIONS, replicas: 1, placement: 'partitions' } as const
+const LOST = 2
+
+const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i)
+const order = (kv: KeyMesh, partition: number, n: number, timeout?: number) =>
+  kv.batch([{ put: keyIn(partition, `order/${n}/`), value: n }, { increment: TOTAL }], { timeout })
+
+/** The calls per virtual second of 64 callers. */
+async function rateOf({ runtime }: Program, call: (n: number) => Promise<unknown>) {
+  const start = runtime.monotonic()
+  let made = 0
+  const caller = async (): Promise<void> => {
+    while (made < 960) await call(made++)
+  }
+  await Promise.all(upTo(64).map(caller))
+  return (1_000 * made) / (runtime.monotonic() - start)
+}
+
+async function loseOnePartition({ cluster, clients: [kv] }: Program) {
+  for (const partition of upTo(PARTITIONS)) await order(kv, partition, -1)
+  const group = groupOfPartition(LOST)
+  const node = cluster.nodes.find(({ server }) => server?.nodeReplicas.get(group)?.isLeader)
+  node?.kill()
+  return node
+}
+
+test.each(LOG_COUNTS)('refused orders do not slow the others, with %i logs', async (logs) => {
+  await runProgram('sold out', { logs }, async (program) => {
+    const [kv] = program.clients
+    await kv.batch(upTo(20).map((i) => ({ put: `stock/${i}`, value: 1e6 })))
+    const sell = (n: number, stock: string) =>
+      kv
+        .batch([
+          { put: `order/${n}`, value: 1 },
+          { increment: TOTAL },
+          { increment: `stock/${stock}`, by: -1, min: 0 }
+        ])
+        .catch((error) => expect(hasCode(error, 'out_of_bounds')).toBe(true))
+    const inStock = await rateOf(program, (n) => sell(n, `${n % 20}`))
+    const soldOut = await rateOf(program, (n) => sell(n, n % 10 ? `${n % 20}` : `gone${n % 7}`))
+    expect(soldOut / inStock).toBeGreaterThan(0.8)
+  })
+})
+
+test.each(LOG_COUNTS)('plain increments and orders take turns, with %i logs', async (logs) => {
+  await runProgram('turns', { logs }, async (program) => {
+    const [kv] = program.clients
+    const buy = (n: number) => order(kv, n % PARTITIONS, n)
+    const increment = () => kv.increment(TOTAL)
+    const alone = [await rateOf(program, buy), await rateOf(program, increment)]
+    const beside = await Promise.all([rateOf(program, buy), rateOf(program, increment)])
+    const shares = beside.map((rate, i) => rate / (alone[i] as number))
+    expect(Math.min(...shares)).toBeGreaterThan(1 / 4)
+    expect(shares.reduce((sum, share) => sum + share)).toBeGreaterThan(0.9)
+  })
+})
+
+test('orders and increments in healthy partitions go on beside a lost one', async () => {
+  await runProgram('lost', APART, async (program) => {
+    const { clients, runtime } = program
+    const [kv] = clients
+    await loseOnePartition(program)
+    const healthy: Promise<number>[] = []
+    const doomed: Promise<unknown>[] = []
+    for (const n of upTo(300)) {
+      const start = runtime.monotonic()
+      const partition = n % PARTITIONS
+      const call = n % 10 === 9 ? kv.increment(TOTAL) : order(kv, partition, n)
+      if (n % 10 !== 9 && partition === LOST) doomed.push(errorOf(call))
+      else healthy.push(call.then(() => runtime.monotonic() - start))
+      await runtime.sleep(50)
+    }
+    const durations = await Promise.all(healthy)
+    expect(Math.max(...durations.slice(-100))).toBeLessThan(1_000)
+    for (const error of await Promise.all(doomed)) expect(error).toBeInstanceOf(Error)
+  })
+})
+
+test('orders that keep no healthy write waiting outlast an outage', async () => {
+  await runProgram('patient', APART, async (program) => {
+    const [kv] = program.clients
+    const node = await loseOnePartition(program)
+    const orders = Promise.all([1, 1, 2].map((n) => order(kv, LOST, n, 60_000)))
+    await program.runtime.sleep(10_000)
+    node?.boot()
+    await orders
+    expect(await kv.get(TOTAL)).toBe(PARTITIONS + 3)
+  })
+})
