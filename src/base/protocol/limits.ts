@@ -26,8 +26,9 @@ export const TRANSACTION_BYTES_MAX = 8 * 1024 * 1024 + 64 * 1024
 /** Each condition, each operation and the idempotency key may be in a different group. */
 export const TRANSACTION_GROUPS_MAX = 2 * TRANSACTION_OPERATIONS_MAX + 1
 export const ROUND_MEMBERS_MAX = 256
-/** Writes per `write-batch` command. */
+/** The writes of a `write-batch` command, and its size. Clients stay below LARGE_WRITE_BYTES. */
 export const BATCH_WRITES_MAX = 128
+export const BATCH_BYTES_MAX = 64 * 1024
 /** Transaction records per `forget` command. */
 export const FORGET_BATCH_MAX = 1_024
 export const CONTENT_ENCODING_LENGTH_MAX = 128

@@ -13,7 +13,7 @@ import type { CallOutcome, OnOutcome, RequestOptions } from '../routing/calls/ty
 import type { BaseContext } from './base-context.ts'
 
 /** With its header and its groups, a batch remains a small command. */
-const BATCH_BYTES_MAX = LARGE_WRITE_BYTES - 512
+const SMALL_BYTES_MAX = LARGE_WRITE_BYTES - 512
 /** With less of its timeout left, a write would often end with an unknown outcome. */
 const REMAINING_SHARE_MIN = 1 / 4
 /** Writes whose timeouts differ by less than 2 % may share a batch, which gets the shortest. */
@@ -154,7 +154,7 @@ export class WriteBatches {
       const { first } = run
       if (first === undefined) continue
       const bytes = operationBytes(first.write.operation)
-      if (hasBatches && !run.goesAlone && bytes <= BATCH_BYTES_MAX)
+      if (hasBatches && !run.goesAlone && bytes <= SMALL_BYTES_MAX)
         this.#join(first, open, map, now)
       else this.#send({ members: [first], bytes, timeoutMs: first.remainingMs(now) })
     }
@@ -231,7 +231,7 @@ const isTooLate = (member: Member, now: number): boolean =>
   member.remainingMs(now) < REMAINING_SHARE_MIN * member.write.options.timeoutMs
 
 const hasRoom = ({ members, bytes }: Batch, moreBytes: number): boolean =>
-  members.length < BATCH_WRITES_MAX && bytes + moreBytes <= BATCH_BYTES_MAX
+  members.length < BATCH_WRITES_MAX && bytes + moreBytes <= SMALL_BYTES_MAX
 
 /** Equal for the writes that may share a request. */
 function batchNameOf(log: GroupId, options: RequestOptions, timeoutMs: number): string {

@@ -10,7 +10,7 @@ import {
 import { type Union, union, variant } from '../encoding/union.ts'
 import { readSession, SESSION_BYTES, type SessionId, writeSession } from '../ids.ts'
 import { DATA_CODECS, type DataOperation } from '../keys/operation.ts'
-import { BATCH_WRITES_MAX, COMMAND_BYTES_MAX } from '../limits.ts'
+import { BATCH_BYTES_MAX, BATCH_WRITES_MAX, COMMAND_BYTES_MAX } from '../limits.ts'
 import { IDEMPOTENT_REQUEST, type IdempotentRequest } from './idempotency.ts'
 import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
@@ -110,14 +110,19 @@ export function decodeCommand(bytes: Uint8Array): Command {
   const operation = CODEC.read(reader)
   let command: Command = { session, seq, ackedUpTo, knownApplied, operation }
   if (flags & HAS_BARRIER) command = { ...command, barrier: readSession(reader) }
-  if (flags & HAS_PREDECESSORS && operation.type === 'write-batch')
-    throw new Malformed('a write-batch command cannot have predecessors')
+  if (operation.type === 'write-batch') checkBatch(bytes, flags)
   if (flags & HAS_PREDECESSORS) command = { ...command, predecessors: PREDECESSORS.read(reader) }
   if (flags & HAS_ONCE && !ONCE_TYPES.includes(operation.type))
     throw new Malformed(`a ${operation.type} command cannot have an idempotency key`)
   if (flags & HAS_ONCE) command = { ...command, once: IDEMPOTENT_REQUEST.read(reader) }
   reader.end()
   return command
+}
+
+function checkBatch({ length }: Uint8Array, flags: number): void {
+  if (flags & HAS_PREDECESSORS) throw new Malformed('a batch cannot have predecessors')
+  if (length > BATCH_BYTES_MAX)
+    throw new Malformed(`the batch has ${length} bytes; the maximum is ${BATCH_BYTES_MAX}`)
 }
 
 export const hasOnce = ([version = 0]: Uint8Array): boolean => version >= PLAIN_VERSION + HAS_ONCE

@@ -8,7 +8,12 @@ import {
 import type { Result } from '../../../../src/base/protocol/commands/result.ts'
 import { admittedOf, type WriteBatch } from '../../../../src/base/protocol/commands/write-batch.ts'
 import type { DataOperation } from '../../../../src/base/protocol/keys/operation.ts'
-import { BATCH_WRITES_MAX } from '../../../../src/base/protocol/limits.ts'
+import {
+  BATCH_BYTES_MAX,
+  BATCH_WRITES_MAX,
+  VALUE_BYTES_MAX
+} from '../../../../src/base/protocol/limits.ts'
+import { RECORDED_BYTES_MAX } from '../../../../src/core/state/history/entry-limit.ts'
 import { add, drop, put } from '../../../support/state/partition-fixture.ts'
 import { CLIENT, member, part, RoundFixture } from './round-fixture.ts'
 
@@ -61,6 +66,18 @@ test('a write is skipped for good if its key has an intent, or its partition ano
   expect(log.text(2, 'k')).toBe('prepared')
 })
 
+test('a batch skips its remaining writes once its entry has filled its share of the history', () => {
+  const log = new RoundFixture(1, 2)
+  const fitting = RECORDED_BYTES_MAX / VALUE_BYTES_MAX
+  const keys = Array.from({ length: fitting + 2 }, (_, i) => `k${i}`)
+  for (const [i, key] of keys.entries()) log.run(2, i + 1, put(key, 'x'.repeat(VALUE_BYTES_MAX)))
+  log.run(2, 0, { type: 'history', step: 'configure', version: 1, since: 1 })
+  const results = resultsOf(log, 1, batchOf(...keys.map((key) => [2, drop(key)] as const)))
+  expect(results.map((result) => result?.type)).toEqual(
+    keys.map((_, i) => (i < fitting ? 'deleted' : undefined))
+  )
+})
+
 test.each([2, BATCH_WRITES_MAX])('a command with %i writes shows its size', (length) => {
   const writes = Array.from({ length }, (_, i) =>
     i === 1 ? undefined : { group: 2, operation: add('n') }
@@ -70,10 +87,11 @@ test.each([2, BATCH_WRITES_MAX])('a command with %i writes shows its size', (len
   expect(batchSizeOf(encodeCommand(command))).toBe(length)
 })
 
-test('a batch with predecessors, or with a put that only an admin may make, is malformed', () => {
+test('a batch is malformed if it is large, or has predecessors or a put with pages', () => {
   const paged = { ...put('k', 'v'), paged: { expiresAt: undefined, pageSet: undefined, pages: [] } }
   for (const command of [
     { ...HEADER, operation: batchOf([2, paged]) },
+    { ...HEADER, operation: batchOf([2, put('k', 'x'.repeat(BATCH_BYTES_MAX))]) },
     { ...HEADER, operation: batchOf([2, add('n')]), predecessors: [{ group: 2, seq: 1 }] }
   ])
     expect(() => decodeCommand(encodeCommand(command))).toThrow(Malformed)
