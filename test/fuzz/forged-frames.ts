@@ -205,6 +205,10 @@ const command = fc
     operation: fc.oneof(
       operation,
       transactional,
+      fc.record({
+        type: fc.constant('write-batch' as const),
+        writes: fc.array(fc.option(fc.record({ group, operation }), { nil: undefined }))
+      }),
       fc.record({ type: fc.constant('claim' as const), idempotency }),
       fc.record({ type: fc.constant('once' as const), idempotency, operation }),
       fc.constant({ type: 'tick' as const }),

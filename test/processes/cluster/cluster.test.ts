@@ -47,6 +47,17 @@ test('a value written through one node is readable through every node', async ()
   }
 })
 
+test('concurrent writes over HTTP each get their own result', async () => {
+  const [url] = cluster.urls as [string]
+  const add = async () => {
+    const response = await fetch(`${url}/v1/kv/together/increment`, { method: 'POST', body: '{}' })
+    return ((await response.json()) as { readonly value: number }).value
+  }
+  const counts = Array.from({ length: 100 }, (_, i) => i + 1)
+  const values = await Promise.all(counts.map(add))
+  expect(values.toSorted((a, b) => a - b)).toEqual(counts)
+})
+
 test('killing one node under load loses no acknowledged write', async () => {
   let reachable = [...cluster.urls]
   const load = new Load('one', () => reachable)

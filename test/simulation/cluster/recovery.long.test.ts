@@ -8,6 +8,7 @@ import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
 import { NUMBERS_PER_CLUSTER } from '../../../src/base/protocol/limits.ts'
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/links/handshake.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/reads/watch.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { saveMap } from '../../../src/core/mesh/identity/identity.ts'
 import type { Recovery } from '../../../src/core/recovery/recovery.ts'
 import { blockKey, DATA_PREFIX, dataKey, META_KEY } from '../../../src/core/state/rows/row-keys.ts'
@@ -331,8 +332,8 @@ function corruptRow(
   expect(store.damageTable(random, ['value'], isRow)).toBe(true)
 }
 
-/** Stops a cluster whose keys were flushed, then written singly, then in one transaction. */
-function stopBeforeFlush() {
+/** Stops a cluster whose keys were flushed, then written singly, then in one command. */
+function stopBeforeFlush(anchorOfBatch?: GroupId) {
   const fixture = new RecoveryFixture('damaged and shared')
   fixture.boot(1, 2, 3)
   const old = fixture.client(1, 2, 3)
@@ -344,11 +345,37 @@ function stopBeforeFlush() {
   fixture.run(3_000)
   for (const key of keys) expect(fixture.put(old, key, 'logged')).toBeGreaterThan(0)
   const writes = keys.map((key) => ({ type: 'put', key: utf8(key), value: utf8('all') }) as const)
-  expect(fixture.call(old, { kind: 'transact', checks: [], writes }).ok).toBe(true)
+  const batch = {
+    type: 'write-batch',
+    writes: writes.map((operation) => ({ group: groupOfKey(operation.key), operation }))
+  } as const
+  const last: CallOperation = anchorOfBatch
+    ? { kind: 'write-batch', group: anchorOfBatch, operation: batch }
+    : { kind: 'transact', checks: [], writes }
+  expect(fixture.call(old, last).ok).toBe(true)
   fixture.run(30)
   for (const node of fixture.nodes) node.kill()
   return { fixture, keys }
 }
+
+const groupOfKey = (key: Uint8Array): GroupId => groupOfPartition(partitionOf(key, PARTITIONS))
+
+test.each([
+  ['applies a batch without its writes to a lost partition', 3, 'all'],
+  ['reports the partitions of a batch whose anchor is lost', 2, 'logged']
+])('a recovery %s', (_, anchor, value) => {
+  const { fixture, keys } = stopBeforeFlush(anchor)
+  const lost = 2
+  const pointer = GROUP_POINTER.encode({ generation: 1, live: false })
+  fixture.node(1).store.alter([{ key: pointerKey(lost), value: pointer }])
+  const kept = recover(fixture, 1).partitions.filter((one) => !one.lost)
+  expect(kept.map(({ isOutdated }) => isOutdated)).toEqual(Array(3).fill(anchor === lost))
+  fixture.boot(1)
+  const client = fixture.client(1)
+  expect(keys.map((key) => fixture.get(client, key))).toEqual(
+    keys.map((key) => (groupOfKey(utf8(key)) === lost ? undefined : value))
+  )
+})
 
 test('a transaction that concerns a lost partition is skipped and reported', () => {
   const { fixture, keys } = stopBeforeFlush()

@@ -16,6 +16,7 @@ import { SecuredCluster } from '../access/secured-cluster.ts'
 import { routerContext } from '../harness/callers.ts'
 import { PARTITIONS, ReadFixture, serverOf } from '../harness/read-fixture.ts'
 import { keyIn, LogsFixture } from '../logs/fixture.ts'
+import { Connection } from '../redis/connection.ts'
 
 const OPTIONS = { timeoutMs: 5_000, queues: true }
 
@@ -156,6 +157,28 @@ test('a write that must wait delays only the later writes of its key', () => {
   sender.finish()
   expect(held.results).toEqual(['1', '2', '3', '4'])
   expect(sender.sizes).toEqual([6, 1, 3])
+})
+
+test.each([0, 1])('a slow Redis write delays no other partition of a batch (order %i)', (order) => {
+  const limits = { redisInlineUnitsMax: 50_000 }
+  const { fixture, cluster, sender } = open(1, { limits })
+  const redis = new Connection(cluster)
+  redis.run(['set', 'large', 'x'.repeat(60_000)])
+  const script = "redis.call('get', 'large') for i = 1, 9 do redis.call('get', i) end return 1"
+  const slow = redis.send(['eval', script, '0'])
+  cluster.run(80)
+  // The script must run again, and meanwhile postpones the other writes of its partition.
+  for (const node of cluster.nodes) node.workerDelayMs = 3_000
+  fixture.put('{redis:0}large', 'y'.repeat(60_000))
+  cluster.run(200)
+  const keys = ['{redis:0}held', 'free']
+  const runs = (order === 0 ? keys : keys.toReversed()).map(
+    (key) => [key, sender.send([put(key)]).results] as const
+  )
+  cluster.run(100)
+  expect(Object.fromEntries(runs)).toEqual({ '{redis:0}held': [undefined], free: ['written'] })
+  sender.finish()
+  expect(slow.wait()).toBe(1)
 })
 
 test('a write behind a slower one fails at its own timeout, and has no effect', () => {
