@@ -69,6 +69,8 @@ export interface CommitRoundsDeps extends RoundDeps {
 
 /** A log counts as slow if it has not voted within this share of `pushAfterMs`. */
 const SLOW_SHARE = 1 / 8
+/** A log that has not voted within `pushAfterMs` counts as silent for this many times as long. */
+const SILENT_PUSHES = 5
 /** If the callers of a round do not call again in time, this many rounds do not wait for theirs. */
 const ROUNDS_WITHOUT_WAIT = 16
 const UNKNOWN: CommandOutcome = { type: 'unknown' }
@@ -81,6 +83,8 @@ export class CommitRounds {
   readonly #ids: RoundIds
   /** Until when each log counts as slow. */
   readonly #slowLogs = new Map<LogId, number>()
+  /** Until when each log counts as silent. Its transactions then give way as soon as it is slow. */
+  readonly #silentLogs = new Map<LogId, number>()
   #logs: { readonly map: ClusterMap | undefined; readonly ofGroup: readonly LogId[] } | undefined
 
   constructor(deps: CommitRoundsDeps) {
@@ -140,7 +144,8 @@ export class CommitRounds {
   tick(): void {
     const now = this.#deps.clock.monotonic()
     const pushAfterMs = this.#deps.pushAfterMs()
-    for (const [log, until] of this.#slowLogs) if (now >= until) this.#slowLogs.delete(log)
+    for (const logs of [this.#slowLogs, this.#silentLogs])
+      for (const [log, until] of logs) if (now >= until) logs.delete(log)
     for (const round of this.#rounds.values()) {
       const { lateLogs, anchor, chains } = round
       const lateMs = now - round.startedAt
@@ -151,11 +156,25 @@ export class CommitRounds {
       )
         continue
       for (const log of lateLogs) this.#slowLogs.set(log, now + pushAfterMs)
+      if (lateMs > pushAfterMs)
+        for (const log of lateLogs) this.#silentLogs.set(log, now + SILENT_PUSHES * pushAfterMs)
       const members = chains.flatMap(({ attempts }) => attempts.map(({ queued }) => queued))
+      const queue = this.#queues.get(anchor.log.group) as RoundQueue
       if (!members.every(this.#usesSlowLog)) round.giveUp('blocked')
-      else if (lateMs > pushAfterMs && this.#queues.get(anchor.log.group)?.isAwaited(members))
-        round.giveUp('ended')
+      else if (lateLogs.some((log) => this.#silentLogs.has(log)))
+        this.#giveWay(queue, round, members)
     }
+  }
+
+  /** Also ends the waiting transactions of the late logs, which would each hold the keys again. */
+  #giveWay(queue: RoundQueue, round: Round, members: readonly Queued[]): void {
+    const waiters = queue.waitersOf(members)
+    if (waiters.length === 0) return
+    const { lateLogs } = round
+    for (const queued of waiters)
+      if (this.#plan(queued).prepared.some(([log]) => lateLogs.includes(log)))
+        this.#decline(queue, queued, 'ended')
+    round.giveUp('ended')
   }
 
   readonly #usesSlowLog = (queued: Queued): boolean =>
@@ -344,9 +363,7 @@ export class CommitRounds {
     for (const { queued, why } of attempts) {
       if (queued.state === 'ended') continue
       if (why !== undefined && (why !== 'blocked' || now >= queued.repeatsUntil)) {
-        // After that much time, the client should take pessimistic locks at once.
-        const isStarved = why === 'blocked' && queued.blockedSince !== undefined
-        this.#decline(queue, queued, isStarved ? 'guarded' : why)
+        this.#decline(queue, queued, why === 'blocked' ? this.#reasonOfBlocked(queued) : why)
         continue
       }
       if (why === 'blocked') queued.blockedSince ??= now
@@ -365,6 +382,13 @@ export class CommitRounds {
     }
     this.#schedule(queue)
     if (others.length > 0) this.#start(queue, [others])
+  }
+
+  #reasonOfBlocked(queued: Queued): AbortReason {
+    // After a conflict, its client would lock the other keys while it waits for the slow log.
+    if (this.#usesSlowLog(queued)) return 'ended'
+    // After that much time, the client should take pessimistic locks at once.
+    return queued.blockedSince === undefined ? 'blocked' : 'guarded'
   }
 
   /** Only the anchor's log can abort a transaction: another attempt of it may have committed. */

@@ -121,10 +121,12 @@ export class RoundQueue {
     queued.keys = NONE
   }
 
-  /** Whether a waiting transaction needs a key of `members`. */
-  isAwaited(members: readonly Queued[]): boolean {
+  /** The waiting transactions that need a key of `members`. */
+  waitersOf(members: readonly Queued[]): readonly Queued[] {
     const keys = new Set(members.flatMap((member) => member.keys))
-    return this.all.some((one) => one.state === 'waiting' && one.keys.some((key) => keys.has(key)))
+    return this.all.filter(
+      (one) => one.state === 'waiting' && one.keys.some((key) => keys.has(key))
+    )
   }
 
   /** The waiting transactions that cannot commit, or whose caller has gone. */

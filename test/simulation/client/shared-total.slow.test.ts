@@ -93,6 +93,31 @@ test('orders and increments in healthy partitions go on beside a lost one', asyn
   })
 })
 
+// The second counter is outside the anchor's log, so each doomed order puts an intent on it.
+test('orders with two counters go on beside a set that has lost its majority', async () => {
+  const shape = { nodes: 6, logs: PARTITIONS, checksInvariants: false }
+  await runProgram('two counters', shape, async ({ cluster, clients: [kv], runtime }) => {
+    const nodesOf = (partition: number) =>
+      cluster.nodes.filter(({ server }) => server?.nodeReplicas.get(groupOfPartition(partition)))
+    const { healthy = [], lost = [] } = Object.groupBy(upTo(PARTITIONS), (partition) =>
+      nodesOf(partition).some((node) => nodesOf(0).includes(node)) ? 'healthy' : 'lost'
+    )
+    expect([healthy.length, lost.length]).toEqual([2, 2])
+    const counters = healthy.map((partition) => ({ increment: keyIn(partition, 'counter') }))
+    const sell = (n: number) =>
+      kv.batch([{ put: keyIn(n % PARTITIONS, `order/${n}/`), value: 1 }, ...counters])
+    for (const n of upTo(20)) await sell(n)
+    for (const node of nodesOf(lost[0] as number).slice(0, 2)) node.kill()
+    const outcomes: Promise<unknown>[] = []
+    for (const n of upTo(140)) {
+      const outcome = errorOf(sell(n))
+      if (healthy.includes(n % PARTITIONS)) outcomes.push(outcome)
+      await runtime.sleep(100)
+    }
+    expect((await Promise.all(outcomes)).filter((error) => error instanceof Error)).toEqual([])
+  })
+})
+
 test('orders that keep no healthy write waiting outlast an outage', async () => {
   await runProgram('patient', APART, async (program) => {
     const [kv] = program.clients
