@@ -29,6 +29,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   },
   logs: { about: 'one, three and 64 Raft logs against etcd, from one caller to 1,024' },
   interference: { about: 'how much a tenth of each ordinary load slows each other one' },
+  overload: { about: 'how much gets through at 2 to 10 times the load that a cluster can serve' },
   links: { about: 'long and thin links between the nodes, against etcd' },
   redis: { about: 'the Redis interface against Redis and the client' },
   tables: { about: 'the calls of tables' },

@@ -1,4 +1,4 @@
-import { withCallers } from './calls/callers.ts'
+import { throwWithCallers } from './calls/callers.ts'
 import '../base/platform/async-dispose.ts'
 import { shareClasses } from '../base/platform/package-copies.ts'
 import { WaitGroup } from '../base/platform/wait-group.ts'
@@ -49,6 +49,7 @@ import type { ChangeBatch, ChangesOptions } from './api/changes-api.ts'
 import type { CallOptions, Codec, Entry, Key, KeyEntry } from './api/key-api.ts'
 import type { Snapshot, SnapshotOptions } from './api/snapshot-api.ts'
 import type { Change, InitialWatchOptions, WatchEvent, WatchOptions } from './api/watch-api.ts'
+import { callAdmitted, runAdmitted } from './calls/admission.ts'
 import {
   type CheckedOptions,
   COUNTER_OPTIONS,
@@ -82,7 +83,11 @@ import {
 import { openSnapshot } from './keys/snapshot.ts'
 import { checkLockOptions, LockHandle, leaseCheck, lockCheck, lockStatusOf } from './locks/locks.ts'
 import { type CallContext, createCallContext } from './operations/call-context.ts'
-import { leftCallback, outsideTransactions } from './operations/callback-context.ts'
+import {
+  enclosingCallback,
+  leftCallback,
+  outsideTransactions
+} from './operations/callback-context.ts'
 import type { LockManager } from './operations/locks/lock-manager.ts'
 import type { LockOutcome } from './operations/locks/lock-renewal.ts'
 import { WriteOrder } from './operations/order/write-order.ts'
@@ -97,6 +102,7 @@ import type {
   TransactionOutcome,
   TransactionRequest
 } from './operations/transactions/transaction-steps.ts'
+import { KEY_COST } from './routing/calls/cost.ts'
 import type { CallKind, CallOf, CallOutcome, OnOutcome } from './routing/calls/types.ts'
 import type { RequestRouter } from './routing/request-router.ts'
 import type { CallLimits } from './routing/window/waiting-call.ts'
@@ -335,18 +341,22 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   }
 
   async transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: TransactionOptions): Promise<R> {
-    const { signal, timeout, allowLowDisk } = this.#checkOptions(options, TRANSACTION_OPTIONS)
+    const checked = this.#checkOptions(options, TRANSACTION_OPTIONS)
+    const { signal, timeout, allowLowDisk: allowsLowDisk } = checked
     if (typeof run !== 'function')
       throw invalid('the first argument of transaction() must be a function')
     const callback = (attempt: Attempt) => run(new TxView(attempt, this.#namespace))
     const parent = enclosingAttempt(this.#context)
-    const own = { signal, timeoutMs: timeout ?? CALLBACK_TIMEOUT_MS, allowsLowDisk: allowLowDisk }
-    try {
-      if (parent) return await runNested(parent, callback, { signal, timeout })
-      return await this.#shared.pending.track(() => runCallback(this.#context, callback, own))
-    } catch (error) {
-      throw withCallers(error)
-    }
+    if (parent)
+      return await runNested(parent, callback, { signal, timeout }).catch(throwWithCallers)
+    const start = (timeoutMs: number): Promise<R> =>
+      runCallback(this.#context, callback, { signal, timeoutMs, allowsLowDisk }).catch(
+        throwWithCallers
+      )
+    const limits = { ...this.#limitsOf(checked, CALLBACK_TIMEOUT_MS), queues: true }
+    return await this.#shared.pending.track(() =>
+      runAdmitted(this.#context.window, limits, signal, start)
+    )
   }
 
   outsideTransaction<R>(run: () => R): R {
@@ -518,13 +528,16 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async #readMany(
     keys: readonly Uint8Array[],
-    { signal, timeout, consistency = this.#defaults.consistency }: CheckedOptions
+    checked: CheckedOptions
   ): Promise<readonly (ReadRecord | undefined)[]> {
+    const { signal, timeout, consistency = this.#defaults.consistency } = checked
     const attempt = this.#attemptFor(consistency)
     if (attempt) return await joinRead(attempt, keys, { signal, timeout })
-    const options = { timeoutMs: timeout ?? this.#defaults.timeoutMs }
+    const limits = { ...this.#limitsOf(checked), queues: true }
+    const read = (timeoutMs: number, done: (read: ReadManyOutcome) => void): (() => void) =>
+      readMany(this.#context, { keys, consistency }, { timeoutMs }, done)
     const { records } = await this.#track(signal, (done: (read: ReadManyOutcome) => void) =>
-      readMany(this.#context, { keys, consistency }, options, done)
+      this.#context.window.run<ReadManyOutcome>(limits, keys.length * KEY_COST, read, done)
     )
     return records
   }
@@ -547,16 +560,17 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     operation: CallOf<Kind>,
     checked: CheckedOptions
   ): Promise<Extract<CallOutcome<Kind>, { ok: true }>> {
-    const limits = this.#limitsOf(checked)
-    const start = (done: OnOutcome<Kind>): (() => void) =>
-      this.#context.call(operation, limits, done)
-    return toPromise(checked.signal, start, !limits.queues)
+    return callAdmitted(this.#context, operation, this.#limitsOf(checked), checked.signal)
   }
 
-  #limitsOf({ timeout, retryOverloaded }: CheckedOptions): Required<CallLimits> {
+  #limitsOf(
+    { timeout, retryOverloaded }: CheckedOptions,
+    defaultMs = this.#defaults.timeoutMs
+  ): Required<CallLimits> {
     const queues = retryOverloaded ?? this.#defaults.retryOverloaded ?? true
     const hasFixedDeadline = timeout !== undefined
-    return { timeoutMs: timeout ?? this.#defaults.timeoutMs, queues, hasFixedDeadline }
+    const isNested = (enclosingCallback(this.#context) ?? leftCallback(this.#context)) !== undefined
+    return { timeoutMs: timeout ?? defaultMs, queues, hasFixedDeadline, isNested }
   }
 }
 

@@ -5,14 +5,13 @@ import type { GetOptions } from './api/api.ts'
 import type { Codec, Entry, Key } from './api/key-api.ts'
 import type { KeyMeshReader } from './api/reader-api.ts'
 import type { Change, InitialWatchOptions, WatchEvent, WatchOptions } from './api/watch-api.ts'
+import { callAdmitted } from './calls/admission.ts'
 import { checkOptions } from './calls/arguments.ts'
 import { type ClientLinks, INTERNALS, type ReaderInternals } from './calls/internals.ts'
 import { Namespace } from './calls/namespace.ts'
-import { toPromise } from './calls/promises.ts'
 import { traceCalls } from './calls/tracing.ts'
 import type { Defaults } from './keymesh.ts'
 import { createReadContext } from './operations/call-context.ts'
-import type { OnOutcome } from './routing/calls/types.ts'
 import type { RequestRouter } from './routing/request-router.ts'
 import { iterateWatch } from './watches/watch.ts'
 
@@ -86,15 +85,15 @@ class ReaderClient<V> implements KeyMeshReader<V> {
     const { context, namespace } = this.#internals
     const {
       signal,
-      timeout: timeoutMs = defaults.timeoutMs,
+      timeout,
       consistency = defaults.consistency,
       retryOverloaded: queues = defaults.retryOverloaded ?? true
     } = checkOptions(options, ['signal', 'timeout', 'consistency', 'retryOverloaded'])
     const decoder = namespace.decoderFor(key)
     const operation = { kind: 'get', key: namespace.fullKey(key), consistency } as const
-    const { record } = await toPromise(signal, (done: OnOutcome<'get'>) =>
-      context.call(operation, { timeoutMs, queues }, done)
-    )
+    const timeoutMs = timeout ?? defaults.timeoutMs
+    const limits = { timeoutMs, hasFixedDeadline: timeout !== undefined, queues }
+    const { record } = await callAdmitted<'get'>(context, operation, limits, signal)
     return decoder.entry<T>(record)
   }
 }

@@ -674,7 +674,11 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     description: 'a command ignores its idempotency key',
     detectedBy: 'test/simulation/requests/repeats-after-crash.slow.test.ts',
     edits: [
-      { file: 'src/client/routing/dispatch.ts', from: 'call.options.once?.()', to: 'undefined' }
+      {
+        file: 'src/client/routing/encode-command.ts',
+        from: 'call.options.once?.()',
+        to: 'undefined'
+      }
     ]
   },
   {

@@ -27,7 +27,10 @@ export interface CallOptions {
    * write was already sent and may still be applied.
    */
   signal?: AbortSignal | undefined
-  /** Time limit in milliseconds, at most 600,000. Defaults to the `timeout` of `connect`. */
+  /**
+   * Time limit in milliseconds, at most 600,000. Defaults to the `timeout` of `connect`, which does
+   * not run while the call waits its turn at a cluster that answers.
+   */
   timeout?: number | undefined
 }
 

@@ -7,6 +7,7 @@ import {
   failure,
   KeyMeshError
 } from '../../base/protocol/errors.ts'
+import { NOT_ADMITTED } from '../routing/calls/call.ts'
 import { rejection, rejectionWith } from './callers.ts'
 
 type Completion = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
@@ -16,8 +17,9 @@ const ABORT_LABEL = /(Abort|Cancel)\w*Error$|(^|_)(ABORT|CANCEL)/
 const CAUSES_MAX = 100
 
 /**
- * Wraps a callback-style operation in a promise. Aborting `signal` cancels the operation. With
- * `shedsLoad`, `overloaded` has no stack, which would cost more than all other work of the call.
+ * Wraps a callback-style operation in a promise. Aborting `signal` cancels the operation. A call
+ * that was not admitted has no stack, which would cost more than all its other work. With
+ * `shedsLoad`, that goes for every `overloaded`.
  */
 export function toPromise<T extends Completion>(
   signal: AbortSignal | undefined,
@@ -34,7 +36,10 @@ export function toPromise<T extends Completion>(
       signal?.removeEventListener('abort', cancel)
       if (outcome.ok) resolve(outcome as Extract<T, { readonly ok: true }>)
       else if (signal?.aborted) resolve(rejectionWith(abortError(outcome.failure, signal)))
-      else if (shedsLoad && outcome.failure.code === 'overloaded')
+      else if (
+        outcome.failure === NOT_ADMITTED ||
+        (shedsLoad && outcome.failure.code === 'overloaded')
+      )
         reject(withoutStack(() => errorOf(outcome.failure)))
       else resolve(rejection(() => errorOf(outcome.failure)))
     })

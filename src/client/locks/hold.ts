@@ -236,7 +236,7 @@ class Holder {
     const { context, timeoutMs } = this.#client
     const { key, isInternal, token, ttlMs } = grant
     const operation = { type: 'renew', entries: [{ key, isInternal, number: token }] } as const
-    const options = { timeoutMs: Math.min(timeoutMs, ttlMs / 2), admitted: true }
+    const options = { timeoutMs: Math.min(timeoutMs, ttlMs / 2) }
     const since = context.clock.monotonic()
     const { result } = await toPromise(this.#candidacy.signal, (done: OnOutcome<'mutate-lock'>) =>
       context.call({ kind: 'mutate-lock', operation }, options, done)

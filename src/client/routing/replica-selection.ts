@@ -1,5 +1,5 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
-import { type Call, consistencyOf, type GroupRoute, type LoadClass, loadOf } from './calls/call.ts'
+import { type Call, consistencyOf, type GroupRoute, loadOf } from './calls/call.ts'
 import { FollowerSelector } from './follower-selection.ts'
 import type { Reachability } from './links/connections.ts'
 import type { RouterDeps } from './map-refresh.ts'
@@ -121,11 +121,7 @@ export class ReplicaSelector {
    */
   #selectReplica(call: Call, route: GroupRoute, now: number): NodeId | undefined {
     const { latencies, requests } = this.#deps
-    const candidates = this.#withoutOverloaded(
-      this.#candidates(call, route, now),
-      call.rule.load,
-      now
-    )
+    const candidates = this.#candidates(call, route, now)
     const { leader, minAppliedNode } = route
     if (this.#self !== undefined && candidates.includes(this.#self)) return this.#self
     this.#connectAll(route, now)
@@ -155,13 +151,6 @@ export class ReplicaSelector {
       rejectedBy.length === 0 ? members : members.filter((it) => !rejectedBy.includes(it))
     const free = call.copies.length === 0 ? untried : untried.filter((it) => !holdsCopy(call, it))
     return this.#deps.connections.reachable(free, now)
-  }
-
-  /** Filters out overloaded nodes, unless that would leave none. */
-  #withoutOverloaded(nodes: readonly NodeId[], load: LoadClass, now: number): readonly NodeId[] {
-    const { throttle } = this.#deps
-    const accepting = nodes.filter((node) => !throttle.isShedding(node, load, now))
-    return accepting.length > 0 ? accepting : nodes
   }
 
   /** Dials all members of the group, so that their latencies can be compared. */

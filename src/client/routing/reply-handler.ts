@@ -11,7 +11,6 @@ import {
   type Fetch,
   type GroupRoute,
   isMutation,
-  loadOf,
   localRejection,
   mayApply,
   NO_NODES,
@@ -76,16 +75,14 @@ export class ReplyHandler {
     if (consistencyOf(call.operation) !== 'strong' && reply.outcome === 'ok') {
       this.#deps.latencies.record(node, now - sent.sentAt, now)
     }
-    const { deadlines } = this.#dispatcher
-    if (reply.code === 'overloaded') deadlines.refusalMs = now - sent.sentAt
-    if (reply.outcome === 'ok' && isMutation(call))
-      deadlines.onWritten(call, sent.sentAt, now, this.#dispatcher.calls.size)
+    const { replyTimes } = this.#dispatcher
+    if (reply.code === 'overloaded') replyTimes.refusalMs = now - sent.sentAt
     if (MEASURED.has(call.rule.request)) this.#informWindow(call, node, reply, now)
     this.#selector.followers.onReply(call, sent, reply, now)
     const isOfFollower = sent === call.followerCopy
     const context = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }
     if (context.isForLeader && reply.outcome === 'ok')
-      this.#dispatcher.leaderReplyMs[call.operation.kind] = now - sent.sentAt
+      replyTimes.onLeaderReply(call.operation.kind, now - sent.sentAt)
     const { leader } = route
     if (reply.outcome === 'ok') this.#onAccepted(context, now)
     else if (isOfFollower && !isDenial(reply)) this.#askLeader(context, now)
@@ -116,7 +113,7 @@ export class ReplyHandler {
     else if (connections.relays.onMiss(node, link, now)) connections.findRelays(leaders, now)
   }
 
-  /** The request was never sent, so it is retried without throttling the node. */
+  /** The request was never sent, so it is always retried. */
   onQueueFull({ link, id }: SentRequest, now: number): void {
     const sent = this.#deps.requests.take(link, id)
     if (sent === undefined) return
@@ -168,9 +165,6 @@ export class ReplyHandler {
         node
       )
     if (outcome.ok && outcome.kind === 'merged-scan') this.#onScanned(outcome.groups, context)
-    if (call.operation.kind !== 'watch' && call.operation.kind !== 'inspect') {
-      this.#deps.throttle.onAccepted(node, loadOf(call))
-    }
     if (context.isForLeader && call.operation.kind !== 'merged-scan')
       this.#deps.leaders.confirmLeader(route, node)
     const waitMs = expiryWaitMs(outcome, call.deadline - now)
@@ -297,7 +291,6 @@ export class ReplyHandler {
   #stop(call: Call, reply: Reply, now: number): void {
     if (isMutation(call) && call.copies.length > 0) {
       probe('routing: one copy is rejected while another is in flight')
-      this.#dispatcher.schedule(call)
     } else this.#dispatcher.fail(call, rejectionFailure(call, reply), now)
   }
 
@@ -325,8 +318,6 @@ export class ReplyHandler {
    * another replica can serve it. Otherwise fails the call, because a retry would add load.
    */
   #onOverloaded({ call, route, node, reply }: ReplyContext, now: number): void {
-    if (rejectionReasonOf(reply) === 'node-overloaded')
-      this.#deps.throttle.onRejected(node, loadOf(call), reply.waitMs, now)
     if (mayApply(call) || call.copies.length > 0) {
       this.#dispatcher.retryLater(call, now, reply.waitMs)
       return
@@ -337,6 +328,7 @@ export class ReplyHandler {
       return this.#dispatcher.complete(call, { ...skipped, group: route.group }, now)
     }
     if (!call.needsLeader) {
+      this.#deps.latencies.recordSilence(node, reply.waitMs, now)
       call.rejectedBy = [...call.rejectedBy, node]
       if (this.#selector.hasReplica(call, route, now)) {
         this.#dispatcher.send(call, route, now)

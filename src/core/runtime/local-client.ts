@@ -25,13 +25,6 @@ const FORWARD_FILL_MAX = 1 / 16
 const LARGE_BYTES = 16 * 1024
 /** The same for smaller requests. The rest of the queue is kept for frames that cannot wait. */
 const SMALL_FILL_MAX = 1 / 4
-/**
- * The limit on calls in flight for the HTTP API and the node itself; further ones fail. Calls of
- * `createNode().kv` do not count, because they wait in a queue as in any client.
- */
-const CALLS_MAX = 10_000
-/** All Redis connections share the router, so those that wait must leave room for the others. */
-const GROUP_CONCURRENCY_MIN = 16
 
 /** A large reply to these requests has a buffer of its own. */
 const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set([
@@ -208,8 +201,7 @@ export function openLocalClient(
   version: number
 ): RequestRouter {
   const random = platform.random.fork('gateway')
-  const limits = { unqueuedMax: CALLS_MAX, groupConcurrencyMin: GROUP_CONCURRENCY_MIN }
-  const options = { seeds: [], ...limits, transport, random, local: transport }
+  const options = { seeds: [], transport, random, local: transport }
   return new RequestRouter({ ...platform, ...options, version })
 }
 

@@ -165,11 +165,10 @@ export class Round {
     for (const { log, operation } of prepares) {
       const first = operation.chains[0]?.members[0]?.parts[0]
       assert(first !== undefined, 'a PREPARE has no part')
-      const { group, knownApplied, priority } = first
+      const { group, knownApplied } = first
       const known = Math.max(knownApplied, this.#deps.knownAppliedOf(group))
       const command = this.#command(this.id.seq + ROUND_SEQS - 1, known, operation)
-      const sender = priority ? this.#deps.unthrottled : this.#deps
-      sender.send(group, command, timeoutMs, (outcome) =>
+      this.#deps.send(group, command, timeoutMs, (outcome) =>
         this.#onAnswer(log, this.#ballotsIn(outcome))
       )
     }

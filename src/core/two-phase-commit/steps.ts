@@ -24,8 +24,8 @@ export type CommandOutcome =
       readonly message: string
       readonly waitMs: number
       /**
-       * The group's applied index. If set, `overloaded` makes the client throttle only this group,
-       * not the whole node.
+       * The group's applied index. If set, `overloaded` concerns only this group, and does not
+       * shrink the client's window.
        */
       readonly applied?: number
     }
@@ -50,11 +50,6 @@ export interface StepSender extends CommandSender {
 }
 
 export interface StepDeps extends StepSender {
-  /**
-   * Sends the PREPAREs of transactions that hold pessimistic locks. They must not be throttled,
-   * because the requests that cause the overload may be waiting for their commit.
-   */
-  readonly unthrottled: CommandSender
   /** Scans the ranges. Calls `done` with a reason unless all of them satisfy their checks. */
   verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void
 }

@@ -16,9 +16,9 @@ import type {
   TransactionRequest
 } from '../../client/operations/transactions/transaction-steps.ts'
 import type { OpenWatch, OpenWatchSpec } from '../../client/operations/watches/initial-watcher.ts'
-import type { LoadClass } from '../../client/routing/calls/call.ts'
 import type { RequestOptions } from '../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
+import type { Window } from '../../client/routing/window/window.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import type { Caller } from '../../core/auth/caller.ts'
 import type { SocketClients } from '../../core/server/access/socket-clients.ts'
@@ -38,6 +38,7 @@ export type OpenFeed = Source<FeedItem> & Pick<ChangeFeed, 'bufferedBytes'>
 export interface Backend {
   /** Undefined while the node is starting. */
   readonly access?: AccessControl | undefined
+  readonly window?: Window | undefined
   readonly shares?: Shares | undefined
   readonly nodeId?: NodeId | undefined
   readonly input: InputBudget
@@ -78,13 +79,8 @@ export interface Backend {
   ): OpenFeed | undefined
   /** Fails pending lock waits, so that they do not delay the shutdown. */
   onStopping(): void
-  /** Whether this node is throttling its requests to at least one overloaded node. */
-  isShedding(): boolean
-  /**
-   * Returns how many ms a request for `key` must back off because its leader is overloaded. If the
-   * result is 0, send the request with the `admitted` option, which skips a second such check.
-   */
-  shedMs(load: LoadClass, key: Uint8Array): number
+  /** Counts a request that the window has refused. */
+  readonly onRefused?: (() => void) | undefined
   /** Returns undefined until the node has a cluster map. */
   view(): ClusterView | undefined
   /** Cheaper than `view().map`. */
@@ -135,8 +131,6 @@ export const STARTING_BACKEND: Backend = {
   watch: () => undefined,
   changes: () => undefined,
   onStopping: () => {},
-  isShedding: () => false,
-  shedMs: () => 0,
   view: () => undefined,
   map: () => undefined,
   updateMap: () => {},

@@ -23,6 +23,7 @@ export function contextOf(backend: Backend, trace = ''): CallContext {
     clock: { monotonic: realClock.monotonic, wall: () => backend.date() },
     timers: realTimers,
     random,
+    window: backend.window,
     get view() {
       return backend.view()
     },

@@ -75,11 +75,6 @@ export class HttpMetrics {
     }
   }
 
-  /** Counts a request that was rejected by `LoadShedder`. */
-  recordRejection(endpoint: string, code: Code): void {
-    this.requests.record(endpoint, errorOutcome(code), 0)
-  }
-
   /** Counts a request of the direct path. `sent` is undefined if the client has disconnected. */
   recordDirect(endpoint: string, sent: SentResponse | undefined, startedAt: number): void {
     this.direct++

@@ -86,13 +86,6 @@ export class RequestPipeline {
     else startQueued(queue)
   }
 
-  /** Records a request that was answered without `enqueue`. */
-  markAnswered(request: IncomingMessage, response: ServerResponse): void {
-    const queue = this.#queueOf(request.socket)
-    queue.last = { request, response }
-    queue.hasHadRequest = true
-  }
-
   active(socket: Socket): Iterable<ServerResponse> {
     return this.#queues.get(socket)?.active ?? []
   }

@@ -9,7 +9,6 @@ import type { Endpoint } from './api/types.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 import { allowOrigin } from './cors.ts'
 import { type Handler, HttpReply } from './exchange.ts'
-import type { LoadShedder } from './load-shedding.ts'
 import type { HttpMetrics } from './metrics.ts'
 import type { RequestPipeline } from './pipeline.ts'
 import { routeRequest } from './request.ts'
@@ -24,7 +23,6 @@ export type Handlers = Readonly<Record<EndpointName, Handler>>
 interface ListenerDeps {
   readonly backend: () => Backend
   readonly pipeline: RequestPipeline
-  readonly shedder: LoadShedder
   readonly metrics: HttpMetrics
   readonly trusted: TrustedOrigins
   readonly access: HttpAccess
@@ -36,7 +34,7 @@ interface ListenerDeps {
 
 /** Everything that happens to a request between the parser of Node.js and its handler, in order. */
 export function requestListener(deps: ListenerDeps): RequestListener {
-  const { pipeline, shedder, metrics, trusted, access, handlers, logger } = deps
+  const { pipeline, metrics, trusted, access, handlers, logger } = deps
   const fail = (reply: HttpReply, error: unknown): void => sendThrown(reply, error, logger)
   const run = (step: Handler, reply: HttpReply): void => {
     try {
@@ -46,7 +44,6 @@ export function requestListener(deps: ListenerDeps): RequestListener {
     }
   }
   return (raw, response) => {
-    if (shedder.tryReject(raw, response)) return pipeline.markAnswered(raw, response)
     const request = routeRequest(raw)
     const reply = new HttpReply(request, response, fail)
     const { endpoint } = request

@@ -1,5 +1,4 @@
 import type { IncomingMessage } from 'node:http'
-import type { DataOperation } from '../../base/protocol/keys/operation.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
 import { SESSION_HEADERS } from './api/schemas.ts'
 import { API, type EndpointName } from './api/table.ts'
@@ -10,21 +9,6 @@ import { decodeUrlKey } from './url-keys.ts'
 import { createRouter } from './url-router.ts'
 
 const route = createRouter<EndpointName>(API)
-
-/** A single-key request that only the partition's leader can serve. */
-interface LeaderRequest {
-  readonly endpoint: EndpointName
-  readonly kind: 'get' | 'mutate'
-  readonly key: Uint8Array
-}
-
-const KINDS: Partial<Record<EndpointName, LeaderRequest['kind']>> = {
-  get: 'get',
-  put: 'mutate',
-  delete: 'mutate',
-  increment: 'mutate',
-  touch: 'mutate'
-} satisfies Record<DataOperation['type'] | 'get', LeaderRequest['kind']>
 
 interface ParsedRequest<C extends Endpoint> {
   readonly query: ValuesOf<C['query']>
@@ -76,24 +60,6 @@ export function routeRequest(raw: IncomingMessage): HttpRequest {
   const { method = '', url = '', headers } = raw
   const { endpoint, key = '' } = route(method, url) ?? {}
   return { raw, method, headers, url, endpoint, parameter: key }
-}
-
-/**
- * Parses only what load shedding needs. Returns undefined unless this is a single-key request for
- * the leader, with neither `consistency` nor `encoding` in its URL.
- */
-export function leaderRequestOf(request: IncomingMessage): LeaderRequest | undefined {
-  const { method = '', url = '' } = request
-  if (url.includes('consistency=') || url.includes('encoding=')) return undefined
-  const target = route(method, url)
-  const kind = target && KINDS[target.endpoint]
-  if (target === undefined || kind === undefined) return undefined
-  try {
-    return { endpoint: target.endpoint, kind, key: decodeUrlKey(target.key, undefined) }
-  } catch (error) {
-    if (!(error instanceof BadRequest)) throw error
-    return undefined
-  }
 }
 
 /** Returns a parser for the query and headers of `endpoint`. The parser throws BadRequest. */

@@ -12,7 +12,7 @@ import type { FILE_ENDPOINTS } from './api/files.ts'
 import type { InspectionEndpoint } from './api/inspection.ts'
 import { openApiDocument } from './api/openapi.ts'
 import type { QUEUE_ENDPOINTS } from './api/queues.ts'
-import { API, type EndpointName } from './api/table.ts'
+import { API } from './api/table.ts'
 import { RequestBodies } from './body.ts'
 import { Connections, closeGracefully, finalResponse } from './connections.ts'
 import { serveDirectly } from './direct/connection.ts'
@@ -20,7 +20,6 @@ import { DirectRoutes } from './direct/routes.ts'
 import type { Handler, HttpReply } from './exchange.ts'
 import { uploading } from './files/uploading.ts'
 import { InspectionLoader } from './inspection/loader.ts'
-import { LoadShedder } from './load-shedding.ts'
 import { HttpMetrics, ownMetrics, sendMetrics } from './metrics.ts'
 import { countUnsent } from './output/response-output.ts'
 import { RequestPipeline } from './pipeline.ts'
@@ -94,12 +93,10 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const trusted = originsOf(options.allowedOrigins ?? [], origins)
   const access = new HttpAccess(() => backend, address.host, token, trusted)
   const backendOf: BackendOf = (request) => access.backendOf(request)
-  const onRejected = (name: EndpointName): void => metrics.recordRejection(name, 'overloaded')
-  const shedder = new LoadShedder({ backend: () => backend, access, onRejected })
   const bodies = new RequestBodies(() => backend.input)
   const { handlers, watches, inspection } = createRoutes(backendOf, metrics, bodies, logger)
   const ui = origins && serveConsole(origins, address.host)
-  const checks = { backend: () => backend, pipeline, shedder, metrics, trusted, access, logger }
+  const checks = { backend: () => backend, pipeline, metrics, trusted, access, logger }
   const server = openServer(certificates, requestListener({ ...checks, handlers, ui }))
   answerMalformed(server, pipeline, logger)
   const connections = new Connections(server, pipeline)

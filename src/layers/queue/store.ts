@@ -17,7 +17,7 @@ import { checkOnePartition, prefixOfQueue } from './names.ts'
 import { checkTelemetry } from './trace-context.ts'
 
 export const NO_BYTES: Uint8Array = new Uint8Array(0)
-const POLL_OPTIONS = { timeoutMs: JOB_POLL_MS + 1_000, admitted: true } as const
+const POLL_OPTIONS = { timeoutMs: JOB_POLL_MS + 1_000 } as const
 
 export const jobKey = (kind: keyof typeof JOB_KEYS, id: Uint8Array): Uint8Array =>
   concatBytes([utf8(JOB_KEYS[kind]), id])

@@ -10,10 +10,7 @@ import { RequestRouter } from '../../client/routing/request-router.ts'
 import type { SimulatedNetwork } from './network.ts'
 import type { Process, Simulator } from './simulator.ts'
 
-type ClientOptions = Pick<
-  RouterOptions,
-  'seeds' | 'version' | 'hasSingleLink' | 'transactionCallsMax'
->
+type ClientOptions = Pick<RouterOptions, 'seeds' | 'version' | 'hasSingleLink' | 'nodeWeightMax'>
 
 /** A number is the timeout in ms of a call without further options. */
 export type CallLimits = number | RequestOptions

@@ -27,6 +27,7 @@ const COMPARE = fileURLToPath(new URL('../../../bench/compare/run.ts', import.me
 const HISTORY = fileURLToPath(new URL('../../../bench/history/run.ts', import.meta.url))
 const INTERFERENCE = fileURLToPath(new URL('../../../bench/interference/run.ts', import.meta.url))
 const LOAD_TEST = fileURLToPath(new URL('../../../bench/load-test/run.ts', import.meta.url))
+const OVERLOAD = fileURLToPath(new URL('../../../bench/overload/run.ts', import.meta.url))
 const PEERS = fileURLToPath(new URL('../../../bench/peers/run.ts', import.meta.url))
 const STANDBY = fileURLToPath(new URL('../../../bench/standby/run.ts', import.meta.url))
 const YCSB = fileURLToPath(new URL('../../../bench/ycsb/run.ts', import.meta.url))
@@ -225,6 +226,14 @@ test('the interference benchmark measures the chosen pairs', async () => {
   expect(code, output()).toBe(0)
   const added = output().match(/(?<=^\| put \| )\w+(?= \| [1-9])/gm)
   expect(added).toEqual(['batch', 'refused', 'callback', 'scan', 'lock', 'large'])
+})
+
+test('the overload benchmark measures each load', async () => {
+  const small = '--nodes 1 --seconds 0.2 --ramp-seconds 0.1 --warm-seconds 0.1 --burst 100'
+  const { child, output } = start(OVERLOAD, `${small} --connections 20 --partitions 4`.split(' '))
+  const [code] = await once(child, 'close')
+  expect(code, output()).toBe(0)
+  expect(output().match(/^\| (put|callback|http) \|/gm)).toHaveLength(2 + 7)
 })
 
 test('the history benchmark measures each of its parts', async () => {

@@ -86,7 +86,7 @@ export function drawShape(random: Random, placement?: PlacementName): Shape {
     changesPlacement: placement === undefined,
     clients: 2 + random.below(4),
     // A low limit makes transactions queue.
-    transactionCallsMax: 1 + random.fork('turns').below(4),
+    nodeWeightMax: 1 + random.fork('turns').below(4),
     limits: { ...timing, ...scrubs, ...memory, ...disks, ...(isTiny && drawTiny(random)) },
     stateLimits: isTiny && random.below(2) === 0 ? drawSessions(random) : {},
     isTiny,

@@ -179,8 +179,6 @@ test.each([
   const pending = remote.send(command)
   scanUntil(() => pending.reply !== undefined)
   expect(pending.reply).toBe(reply)
-  // The partition has refused scans in favour of the write, which must not throttle other calls.
-  expect(client?.router.isShedding).toBe(false)
 })
 
 test('a read reports an expiry only after the log has reached its time', () => {

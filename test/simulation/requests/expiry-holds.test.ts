@@ -26,7 +26,7 @@ function start(priority: Priority) {
   const ended: string[] = []
   /** Returns the outcomes since the last call. */
   const step = (operation: CallOperation): readonly string[] => {
-    const options = { timeoutMs: 5_000, admitted: true }
+    const options = { timeoutMs: 5_000 }
     cluster.clients[0]?.router.call(operation, options, (outcome) => ended.push(textOf(outcome)))
     cluster.run(40)
     return ended.splice(0)

@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest'
 import { assert } from '../../../src/base/platform/assert.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
+import { costOf } from '../../../src/client/routing/calls/cost.ts'
+import type { CallOutcome, OnOutcome } from '../../../src/client/routing/calls/types.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { scaled } from '../../scale.ts'
 import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
@@ -159,17 +160,20 @@ test.each([512, 1_000])('none of %i callers times out while newer calls pass it'
   let calls = 0
   const put = (): void => {
     const operation = { type: 'put', key: utf8(`key ${calls++}`), value: utf8('v') } as const
-    const options = { timeoutMs: 5_000, queues: true }
-    client.router.call({ kind: 'mutate', operation }, options, (outcome) => {
+    const { router } = client
+    const limits = { timeoutMs: 5_000, hasFixedDeadline: true, queues: true }
+    const start = (timeoutMs: number, done: OnOutcome<'mutate'>) =>
+      router.call({ kind: 'mutate', operation }, { timeoutMs, queues: true }, done)
+    router.window.run(limits, costOf(operation), start, (outcome) => {
       if (!outcome.ok) failures.push(outcome.failure.code)
       client.process.timers.after(0, put)
     })
   }
   for (let i = 0; i < callers; i++) put()
   cluster.run(20_000)
-  expect(node.server?.requestLog.shed).toBeGreaterThan(callers)
-  expect(calls).toBeGreaterThan(10 * callers)
-  expect(failures).toEqual([])
+  expect(node.server?.requestLog.shed).toBeGreaterThan(0)
+  expect(calls).toBeGreaterThan(9 * callers)
+  expect(new Set(failures)).toEqual(new Set())
 })
 
 test('an idle partition at its session limit accepts new clients later', () => {

@@ -29,7 +29,7 @@ function start(seed: string, clients = 3) {
       const isWaiting = outcome.ok && outcome.kind === 'lock-set' && !outcome.status?.isGranted
       if (name !== '' && !isWaiting) ended.push(outcome.ok ? name : outcome.failure.code)
     }
-    cluster.clients[client]?.router.call(operation, { timeoutMs: 5_000, admitted: true }, onOutcome)
+    cluster.clients[client]?.router.call(operation, { timeoutMs: 5_000 }, onOutcome)
   }
   /** Returns the calls that have ended since the last `step`. */
   const step = (name: string, operation: CallOperation): readonly string[] => {

@@ -28,8 +28,8 @@ export interface ClusterOptions extends ClusterShape {
   /** Whether faults change `logs`. */
   readonly changesLogs?: boolean
   readonly clients: number
-  /** The limit on concurrent calls of transactions for every second client. */
-  readonly transactionCallsMax?: number
+  /** The limit on the requests in flight to one node, for every second client. */
+  readonly nodeWeightMax?: number
   readonly knobs?: Partial<NetworkKnobs>
   /** Default: true. Observing the replicas takes about a quarter of a run's time. */
   readonly checksInvariants?: boolean
@@ -73,8 +73,8 @@ export class SimulatedCluster {
     // A client may be one version ahead of the nodes.
     const version = Math.min((options.version ?? PROTOCOL_VERSION) + 1, PROTOCOL_VERSION)
     this.clients = Array.from({ length: options.clients }, (_, i) => {
-      const transactionCallsMax = i % 2 === 0 ? options.transactionCallsMax : undefined
-      const own = { seeds, version, transactionCallsMax }
+      const nodeWeightMax = i % 2 === 0 ? options.nodeWeightMax : undefined
+      const own = { seeds, version, nodeWeightMax }
       return new SimulatedClient(sim, this.network, `client${i + 1}`, own)
     })
   }

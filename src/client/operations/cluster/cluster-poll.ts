@@ -34,7 +34,7 @@ export function pollCluster(
   done: (outcome: PollOutcome) => void
 ): Cancel {
   const views = new Map<NodeId, ClusterView>()
-  const options = { timeoutMs: ANSWER_MS + 2 * context.roundTripMs, admitted: true }
+  const options = { timeoutMs: ANSWER_MS + 2 * context.roundTripMs }
   const waiting = [...nodes]
   const cancels: Cancel[] = []
   let remaining = nodes.length

@@ -14,7 +14,6 @@ import {
   type ScanEntry,
   type ScanPage
 } from '../../../base/protocol/reads/scan.ts'
-import { SCAN_LANE } from '../../routing/calls/lanes.ts'
 import type {
   CallOf,
   CallOutcome,
@@ -538,6 +537,6 @@ export function fetchPage<Kind extends ScanKind>(
   { timeoutMs: pageMs, deadline = Number.POSITIVE_INFINITY, trace }: StreamOptions
 ): Coroutine<CallOutcome<Kind>> {
   const timeoutMs = Math.max(1, Math.min(pageMs, deadline - context.clock.monotonic()))
-  const options = { timeoutMs, ...SCAN_LANE, ...(trace === undefined ? {} : { trace }) }
+  const options = { timeoutMs, queues: true, ...(trace === undefined ? {} : { trace }) }
   return suspend((done) => context.call(operation, options, done))
 }

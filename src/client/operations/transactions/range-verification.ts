@@ -123,8 +123,7 @@ function verifyMerged(
 }
 
 const optionsOf = ({ clock, deadline }: Verification): RequestOptions => ({
-  timeoutMs: Math.max(1, deadline - clock.monotonic()),
-  admitted: true
+  timeoutMs: Math.max(1, deadline - clock.monotonic())
 })
 
 const reasonOf = ({ failure }: CallOutcome & { readonly ok: false }): AbortReason =>

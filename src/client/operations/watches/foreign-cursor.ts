@@ -30,7 +30,7 @@ export function* refuseForeignCursor(
   { tag, group, timeoutMs }: ForeignCursor
 ): Coroutine<Failure> {
   const operation = { kind: 'restore-sources', group } as const
-  const outcome = yield* request(context, operation, { timeoutMs, admitted: true })
+  const outcome = yield* request(context, operation, { timeoutMs })
   const isRestored = outcome.ok && outcome.clusters.some((source) => source.startsWith(tag))
   return isRestored ? RESTORED : FOREIGN
 }

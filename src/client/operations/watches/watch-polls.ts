@@ -148,7 +148,7 @@ export class WatchPolls {
       return poll.mayHoldLong ? encodeWatchQuery(withBriefHold(poll)) : query
     }
     const operation = { kind: 'watch', node, group, query, repeatedQuery } as const
-    const options = { timeoutMs: holdMs + graceMs, admitted: true, ...(principal && { principal }) }
+    const options = { timeoutMs: holdMs + graceMs, ...(principal && { principal }) }
     return this.#context.call(operation, options, done)
   }
 }

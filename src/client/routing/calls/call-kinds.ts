@@ -26,7 +26,6 @@ import {
 } from './call-rules.ts'
 import { costOfCall } from './cost.ts'
 import { INTERNAL_CALLS } from './internal-calls.ts'
-import { bulkBytesOf } from './lanes.ts'
 import {
   readGet,
   readGetMany,
@@ -141,23 +140,12 @@ export function newCall(
     needsLeader,
     done,
     options,
-    timeoutMs: options.timeoutMs,
+    startedAt: now,
     deadline: now + options.timeoutMs,
-    extensions: 0,
-    restarts: 0,
-    trace: options.trace ?? '',
-    principal: options.principal ?? '',
-    admitted: options.admitted ?? false,
-    queues: options.queues ?? false,
-    lane: options.lane ?? 'plain',
-    bulkBytes: bulkBytesOf(operation, options.lane),
     cost: costOfCall(operation),
-    keepsWaiting: options.keepsWaiting,
-    waiter: options.waiter,
-    isOverdue: false,
-    overloadedTimeouts: 0,
+    overloadedTimeouts: undefined,
     state: 'waiting',
-    limiterSlot: undefined,
+    wakeAt: 0,
     route: undefined,
     plan: undefined,
     body: rule.encode(operation),
@@ -167,9 +155,7 @@ export function newCall(
     inDoubt: false,
     attempt: 0,
     rejection: undefined,
-    resumeAt: 0,
     hedgeMs: needsLeader ? Math.max(HEDGE_MS, rule.hedgeMs) : rule.hedgeMs,
-    hedgeAt: 0,
     randomOffset: needsLeader ? 0 : random.below(0x1_0000),
     rejectedBy: NO_NODES
   }

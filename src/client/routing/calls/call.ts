@@ -5,7 +5,6 @@ import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import { rejectionReasonOf } from '../../../base/protocol/links/rejection-reason.ts'
 import type { Consistency, Reply, RequestKind } from '../../../base/protocol/links/request.ts'
 import type { ObservedExpiry } from '../../../base/protocol/reads/read.ts'
-import type { CallSlot } from './call-limiter.ts'
 import type { Ticket } from './session.ts'
 import type { TimerEntry } from './timer-queue.ts'
 import type { Plan } from './transaction-plan.ts'
@@ -14,9 +13,7 @@ import type {
   CallOf,
   CallOperation,
   CallOutcome,
-  Lane,
   MinApplied,
-  OutcomeWaiter,
   RequestOptions
 } from './types.ts'
 
@@ -24,12 +21,9 @@ const EMPTY = new Uint8Array(0)
 const NO_MINIMUM: MinApplied = { applied: 0 }
 
 export const NO_NODES: readonly NodeId[] = []
-export const BURST_ADVICE =
-  'Retry later, or make fewer calls at once. To load many keys, pass up to 1,000 at a time to ' +
-  'kv.batch, and await each batch'
-export const QUEUED_TOO_LONG = failure(
+export const NOT_ADMITTED = failure(
   'overloaded',
-  `the call waited too long behind other calls of this client. ${BURST_ADVICE}`
+  `the call was not sent, because too many others are in progress. ${CODES.overloaded.advice}`
 )
 
 export interface SentRequest {
@@ -42,10 +36,10 @@ export interface SentRequest {
 }
 
 /**
- * A call is `waiting` while it lacks a map, an applied index, a link or a leader; `sent` while at
- * least one request is in flight; and in `backoff` until its retry at `resumeAt`.
+ * A call is `waiting` while it lacks a map, an applied index, a link or a leader; `held` while its
+ * node has no room; `sent` while at least one request is in flight; and in `backoff` until a retry.
  */
-export type CallState = 'waiting' | 'sent' | 'backoff'
+export type CallState = 'waiting' | 'held' | 'sent' | 'backoff'
 
 /** An operation in progress. Each request sent for it, first or retry, is called a copy. */
 export interface Call extends TimerEntry {
@@ -56,28 +50,15 @@ export interface Call extends TimerEntry {
   readonly needsLeader: boolean
   readonly done: (outcome: CallOutcome) => void
   readonly options: RequestOptions
-  readonly timeoutMs: number
+  readonly startedAt: number
+  /** It moves only for a poll, and for the options `keepsWaiting` and `waiter`. */
   deadline: number
-  /** How often the deadline has moved for a stall, and for a backlog; see `Deadlines`. */
-  extensions: number
-  restarts: number
-  readonly trace: string
-  readonly principal: string
-  readonly admitted: boolean
-  readonly queues: boolean
-  readonly lane: Lane
-  /** See `bulkBytesOf`. */
-  readonly bulkBytes: number
   readonly cost: number
-  readonly keepsWaiting: ((isLeaderBusy: boolean) => boolean) | undefined
-  readonly waiter: OutcomeWaiter | undefined
-  /** Whether it continues beyond its timeout, for `waiter`. */
-  isOverdue: boolean
-  /** The consecutive deadlines at which its last reply was `overloaded`. */
-  overloadedTimeouts: number
+  /** Once it continues for its `waiter`: the consecutive deadlines at which it was refused. */
+  overloadedTimeouts: number | undefined
   state: CallState
-  /** The call's slot in the concurrency limiter. Used only if `queues` is true. */
-  limiterSlot: CallSlot | undefined
+  /** When it is retried or hedged. */
+  wakeAt: number
   /**
    * Undefined until the cluster map is known. For a transaction, the route of the group that
    * coordinates it.
@@ -95,10 +76,8 @@ export interface Call extends TimerEntry {
   inDoubt: boolean
   attempt: number
   rejection: Reply | undefined
-  resumeAt: number
   /** After this time without a reply, the request is also sent to another node. */
   hedgeMs: number
-  hedgeAt: number
   /** Spreads follower reads over replicas with equal latency. */
   readonly randomOffset: number
   /** The replicas that have rejected this read since its last back-off. */
@@ -159,7 +138,7 @@ export interface Fetch extends TimerEntry {
   attempt: number
 }
 
-/** The client throttles each of these kinds of request separately. */
+/** Nodes limit each of these kinds of request separately. */
 export type LoadClass = 'get' | 'mutate' | 'large' | 'scan'
 
 /** How the router handles one kind of call. */
@@ -195,7 +174,7 @@ export function loadOf(call: Call): LoadClass {
  * would only make an HTTP caller upload it again.
  */
 export function retriesOverload(call: Call): boolean {
-  return call.queues || (call.operation.kind === 'mutate' && loadOf(call) === 'large')
+  return call.options.queues || (call.operation.kind === 'mutate' && loadOf(call) === 'large')
 }
 
 function commandBytes({ body, operation, plan }: Call): number {
@@ -228,15 +207,28 @@ export function mayApply(call: Call): boolean {
   return isMutation(call) && (call.inDoubt || call.copies.length > 0)
 }
 
+export const isUnneeded = (call: Call): boolean =>
+  call.options.isNeeded?.() === false && !mayApply(call)
+
+export function restartTimeout(call: Call, isLeaderBusy: boolean, now: number): void {
+  if (call.options.keepsWaiting?.(isLeaderBusy)) call.deadline = now + call.options.timeoutMs
+}
+
+/** The failure of a call that has too little time left for a request. */
+export function lateFailure(call: Call, now: number): Failure {
+  if (now > call.startedAt || call.rejection !== undefined) return deadlineFailure(call, '')
+  return withAdvice('timeout', 'the write was not sent, because no time was left for a reply')
+}
+
 export function deadlineFailure(call: Call, problem: string): Failure {
-  const within = `within ${Math.round(call.timeoutMs)} ms`
+  const within = `within ${Math.round(call.options.timeoutMs)} ms`
   // A follower that has named the leader is not the reason why that one has not replied.
   const { code, leader } = call.rejection ?? {}
   if (code === 'not_leader' && call.copies.some(({ node }) => node === leader))
     call.rejection = undefined
   const last = describeLastError(call, problem)
   if (mayApply(call)) return unknownOutcome(`no reply arrived ${within}${last}`)
-  if (call.limiterSlot?.slot.state === 'queued' && problem === '') return QUEUED_TOO_LONG
+  if (call.state === 'held') return NOT_ADMITTED
   if (call.rejection?.code === 'overloaded') {
     return {
       ...failure('overloaded', `the request was not accepted ${within}${last}`),
@@ -278,11 +270,6 @@ export function localRejection(code: Reply['code'], message: string, waitMs: num
     waitMs: Math.ceil(waitMs),
     body: EMPTY
   }
-}
-
-export function throttledReply(waitMs: number): Reply {
-  const message = `the node for this request is overloaded. ${CODES.overloaded.advice}`
-  return localRejection('overloaded', message, waitMs)
 }
 
 /**

@@ -8,9 +8,12 @@ const WEIGHT_COST = 16 * 1024
 /** From this cost on, a call is limited apart from the small ones, so that those pass it. */
 export const LARGE_COST = 64 * 1024
 
-export const costOf = (write: DataOperation): number => KEY_COST + valueBytesOf(write)
-export const costOfAll = (writes: readonly DataOperation[]): number =>
-  writes.reduce((sum, write) => sum + costOf(write), 0)
+type Step = DataOperation | { readonly type: 'get' }
+
+export const costOf = (step: Step): number =>
+  KEY_COST + (step.type === 'get' ? 0 : valueBytesOf(step))
+export const costOfAll = (steps: readonly Step[]): number =>
+  steps.reduce((sum, step) => sum + costOf(step), 0)
 export const weightOf = (cost: number): number => Math.ceil(cost / WEIGHT_COST) || 1
 
 export function costOfCall(call: CallOperation): number {

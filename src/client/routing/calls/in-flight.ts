@@ -1,11 +1,50 @@
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import type { Call, Fetch, SentRequest } from './call.ts'
+import type { Call, Fetch, GroupRoute, SentRequest } from './call.ts'
+import { LARGE_COST, weightOf } from './cost.ts'
 
+/** What an idle node admits. It would only refuse more. */
+const WEIGHT_MAX = 1_024
+/** A group may always use this part of that, so that a stalled group cannot stop the others. */
+const GUARANTEED_SHARE = 1 / 64
+
+/** The requests of one class at one node. */
+interface Room {
+  weight: number
+  readonly shares: Share[]
+}
+
+/** A group's part of a room, and its calls that are held back, from `next` on. */
+interface Share {
+  readonly room: Room
+  weight: number
+  held: Call[]
+  next: number
+}
+
+/**
+ * The unanswered requests. Those of calls with `queues` are limited for each node, because one
+ * operation can make thousands of calls, and scans, locks and Redis commands pass no window.
+ */
 export class InFlightRequests {
   readonly #byId = new TransientMap<number, SentRequest>()
   readonly #counts = new Map<NodeId, number>()
+  readonly #rooms = {
+    small: new Map<NodeId, Room>(),
+    large: new Map<NodeId, Room>(),
+    scans: new Map<NodeId, Room>()
+  }
+  readonly #crowded = new Set<Share>()
+  readonly #weightMax: number
   #lastId = 0
+
+  constructor(weightMax = WEIGHT_MAX) {
+    this.#weightMax = weightMax
+  }
+
+  get isHolding(): boolean {
+    return this.#crowded.size > 0
+  }
 
   /** Ids increase across all links, so that nodes can detect duplicates. */
   newId(): number {
@@ -15,7 +54,7 @@ export class InFlightRequests {
   add(owner: Call | Fetch, node: NodeId, link: NodeId, now: number): SentRequest {
     const sent: SentRequest = { id: this.newId(), node, link, owner, sentAt: now }
     this.#byId.set(sent.id, sent)
-    this.#counts.set(node, this.countFor(node) + 1)
+    this.#count(sent, 1)
     return sent
   }
 
@@ -38,6 +77,56 @@ export class InFlightRequests {
 
   /** A later reply to the request is ignored. */
   forget(sent: SentRequest): void {
-    if (this.#byId.delete(sent.id)) this.#counts.set(sent.node, this.countFor(sent.node) - 1)
+    if (this.#byId.delete(sent.id)) this.#count(sent, -1)
+  }
+
+  /** Holds the call back if the node has no room for it, and returns whether it has done so. */
+  hold(call: Call, node: NodeId): boolean {
+    const share = this.#shareOf(call, node)
+    if (share === undefined || this.#hasRoom(share)) return false
+    share.held.push(call)
+    this.#crowded.add(share)
+    return true
+  }
+
+  /** Passes on held calls, oldest first, while they have room. Some of them may have ended. */
+  release(send: (call: Call) => void): void {
+    for (const share of this.#crowded) {
+      while (this.#hasRoom(share) && share.next < share.held.length)
+        send(share.held[share.next++] as Call)
+      if (share.next < share.held.length / 2) continue
+      share.held = share.held.slice(share.next)
+      share.next = 0
+      if (share.held.length === 0) this.#crowded.delete(share)
+    }
+  }
+
+  #hasRoom({ room, weight }: Share): boolean {
+    return room.weight < this.#weightMax || weight < GUARANTEED_SHARE * this.#weightMax
+  }
+
+  #count({ owner, node }: SentRequest, sign: 1 | -1): void {
+    this.#counts.set(node, this.countFor(node) + sign)
+    if (owner.type === 'fetch') return
+    const share = this.#shareOf(owner, node)
+    if (share === undefined) return
+    // The steps of its commit take room at the nodes too.
+    const weight = weightOf(owner.cost) + (owner.operation.kind === 'transact' ? 1 : 0)
+    share.weight += sign * weight
+    share.room.weight += sign * weight
+  }
+
+  #shareOf({ options, rule, cost, route }: Call, node: NodeId): Share | undefined {
+    if (!options.queues || options.isUrgent) return undefined
+    const { small, large, scans } = this.#rooms
+    const rooms = rule.load === 'scan' ? scans : cost < LARGE_COST ? small : large
+    let room = rooms.get(node)
+    if (room === undefined) {
+      room = { weight: 0, shares: [] }
+      rooms.set(node, room)
+    }
+    const { group } = route as GroupRoute
+    room.shares[group] ??= { room, weight: 0, held: [], next: 0 }
+    return room.shares[group]
   }
 }

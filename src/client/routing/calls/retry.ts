@@ -28,7 +28,7 @@ export function backOff(attempt: number, random: Random, policy = DEFAULT_BACK_O
  * - `redirect`: try another node.
  * - `refresh`: fetch the cluster map, then retry.
  * - `later`: retry after a back-off.
- * - `shed`: throttle requests to this node.
+ * - `shed`: try another replica, retry later or fail, as `retriesOverload` says.
  * - `fail`: fail, unless retries are needed to resolve a mutation in doubt.
  * - `renumber`: retry in a new session.
  * - `stop`: never retry.

@@ -2,9 +2,11 @@ import { weightOf } from '../calls/cost.ts'
 import { reserveMsOf, type WaitingCall } from './waiting-call.ts'
 import { WindowSize } from './window-size.ts'
 
+/** The newest call goes first once the oldest has waited this long, or has no time left. */
+const LONG_WAIT_MS = 4_000
 /** While the newest calls go first, the oldest gets one turn in this many, so that none starves. */
 const OLDEST_EVERY = 4
-/** A generation lasts this many of the shortest rounds, unless replies are prompt. */
+/** A generation lasts this many rounds, unless replies are prompt. */
 const GENERATION_ROUNDS = 5
 
 /**
@@ -16,9 +18,8 @@ const GENERATION_ROUNDS = 5
  */
 export class Lane {
   readonly size: WindowSize
-  readonly #generationMsMax: number
   #generation = 0
-  #generationAt = 0
+  #rounds = 0
   /** The weights of the running calls of this generation, and of the previous one. */
   #current = 0
   #previous = 0
@@ -30,7 +31,6 @@ export class Lane {
 
   constructor(roundMsMin: number) {
     this.size = new WindowSize(roundMsMin)
-    this.#generationMsMax = GENERATION_ROUNDS * roundMsMin
   }
 
   get hasRoom(): boolean {
@@ -46,9 +46,9 @@ export class Lane {
     if (replies === undefined) return
     this.#wasFull = this.hasQueue
     this.#needsProbe = replies === 'silent' && this.hasQueue
-    if (replies !== 'prompt' && now - this.#generationAt < this.#generationMsMax) return
+    if (replies !== 'prompt' && ++this.#rounds < GENERATION_ROUNDS) return
     this.#generation++
-    this.#generationAt = now
+    this.#rounds = 0
     this.#previous = this.#current
     this.#current = 0
   }
@@ -90,10 +90,9 @@ export class Lane {
     const oldest = this.#oldest
     if (oldest === undefined || !this.hasRoom) return undefined
     const waitedMs = now - oldest.calledAt
-    const reserveMs = reserveMsOf(oldest)
-    if (waitedMs < reserveMs) return oldest
     const { hasFixedDeadline, timeoutMs } = oldest.limits
-    const hasTime = !hasFixedDeadline || timeoutMs - waitedMs >= reserveMs
+    const hasTime = !hasFixedDeadline || timeoutMs - waitedMs >= reserveMsOf(oldest)
+    if (hasTime && waitedMs < LONG_WAIT_MS) return oldest
     return hasTime && ++this.#turns % OLDEST_EVERY === 0 ? oldest : this.#newest
   }
 }

@@ -7,6 +7,8 @@ export interface CallLimits {
   readonly hasFixedDeadline?: boolean
   /** Otherwise the call fails at once if the window is full. */
   readonly queues?: boolean
+  /** A callback that the window has admitted may be awaiting the call, so it needs no room. */
+  readonly isNested?: boolean
 }
 
 /** The window calls one of these, once, unless the call leaves first. */
@@ -45,4 +47,4 @@ export class WaitingCall implements TimerEntry {
  * the work of the nodes, and leave its outcome unknown.
  */
 export const reserveMsOf = ({ limits }: WaitingCall): number =>
-  Math.min(limits.timeoutMs / 2, 2_000)
+  Math.min(limits.timeoutMs / 2, 1_500)

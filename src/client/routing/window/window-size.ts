@@ -22,38 +22,51 @@ export class WindowSize {
   readonly #roundMsMin: number
   readonly #shortestMs = new Map<NodeId, Partial<Record<CallKind, number>>>()
   #forgottenAt = 0
+  #shrunkAt = Number.NEGATIVE_INFINITY
+  /** The mean of the last round. It fades while no reply arrives. */
+  #replyMs = 0
   #round = newRound(0)
 
   constructor(roundMsMin: number) {
     this.#roundMsMin = roundMsMin
   }
 
-  onReply({ operation: { kind }, deadline, timeoutMs }: Call, node: NodeId, now: number): void {
-    const ms = now - (deadline - timeoutMs)
+  onReply(call: Call, node: NodeId, now: number): void {
+    const {
+      operation: { kind },
+      startedAt,
+      options
+    } = call
+    const ms = now - startedAt
     const byKind = this.#shortestMs.get(node) ?? {}
     const shortestMs = Math.min(ms, byKind[kind] ?? ms)
     if (shortestMs === ms) this.#shortestMs.set(node, { ...byKind, [kind]: ms })
     this.#round.replies++
     this.#round.totalMs += ms
     this.#round.delayMs += Math.max(0, ms - 2 * shortestMs)
-    if (ms - shortestMs > Math.max(DELAY_MS_MAX, timeoutMs / 3)) this.#round.alarms++
+    if (ms - shortestMs > Math.max(DELAY_MS_MAX, (options.timeoutMs - shortestMs) / 3))
+      this.alarm(call)
   }
 
-  onRefusal(): void {
-    this.#round.alarms++
+  /** For a refusal or a late reply. A call from before the last shrinking is no news. */
+  alarm({ startedAt }: Call): void {
+    if (startedAt >= this.#shrunkAt) this.#round.alarms++
   }
 
   /** Ends the round if it is over, and returns how the cluster has answered in it. */
   endRound(now: number, wasFull: boolean): 'prompt' | 'slow' | 'silent' | undefined {
     const { startedAt, replies, totalMs, delayMs, alarms } = this.#round
-    if (now - startedAt < Math.max(this.#roundMsMin, totalMs / (replies || 1))) return undefined
+    const replyMs = replies === 0 ? this.#replyMs / 2 : totalMs / replies
+    if (now - startedAt < Math.max(this.#roundMsMin, replyMs)) return undefined
+    this.#replyMs = replyMs
     this.#round = newRound(now)
     // Behind a standing queue of this client's own making, no reply shows the shortest time.
-    if (now - this.#forgottenAt > SHORTEST_LIFE_MS && (!wasFull || this.value <= SIZE.ample)) {
+    if (now - this.#forgottenAt > SHORTEST_LIFE_MS && (!wasFull || this.value === SIZE.min)) {
       this.#forgottenAt = now
       this.#shortestMs.clear()
     }
-    if (alarms > ALARMING_SHARE_MAX * replies) return this.#shrink(SIZE.min)
+    if (alarms > ALARMING_SHARE_MAX * replies)
+      return this.#shrink(Math.max(SIZE.min, (this.value * replies) / (replies + alarms)))
     if (replies === 0) return 'silent'
     if (delayMs > DELAY_MS_MAX * replies) return this.#shrink(Math.min(this.value, SIZE.ample))
     if (wasFull || this.value < SIZE.initial) this.value = Math.min(SIZE.max, this.value * GROWTH)
@@ -61,6 +74,7 @@ export class WindowSize {
   }
 
   #shrink(min: number): 'slow' {
+    if (this.value > min) this.#shrunkAt = this.#round.startedAt
     this.value = Math.max(min, this.value * SHRINKAGE)
     return 'slow'
   }

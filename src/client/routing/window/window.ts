@@ -2,21 +2,19 @@ import type { Cancel, Clock, TimeDeps, Timers } from '../../../base/platform/clo
 import { probe } from '../../../base/platform/code-probe.ts'
 import { CODES, type Failed, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import type { Call } from '../calls/call.ts'
+import { type Call, NOT_ADMITTED } from '../calls/call.ts'
 import { LARGE_COST } from '../calls/cost.ts'
 import { TimerQueue } from '../calls/timer-queue.ts'
 import { Lane } from './lane.ts'
 import { type CallLimits, reserveMsOf, WaitingCall } from './waiting-call.ts'
 
 const SWEEP_MS = 20
+/** A cluster is down rather than busy if it is silent for this long, and for half of a timeout. */
+const OUTAGE_MS = 500
 /** Bounds the memory of the waiting calls, of which each counts as at least RECORD_BYTES. */
 const WAITING_BYTES_MAX = 1024 * 1024 * 1024
 const RECORD_BYTES = 4 * 1024
 
-export const NOT_ADMITTED = failure(
-  'overloaded',
-  `the call was not sent, because too many others are in progress. ${CODES.overloaded.advice}`
-)
 const UNANSWERED = failure(
   'unavailable',
   `the call was not sent, because earlier calls got no answer in time. ${CODES.unavailable.advice}`
@@ -28,8 +26,8 @@ const CANCELLED = failure('unavailable', 'the call was cancelled')
  * records, and one sweep ends those whose time is up.
  */
 export class Window {
-  readonly #clock: Clock
-  readonly #timers: Timers
+  readonly clock: Clock
+  readonly timers: Timers
   readonly #small = new Lane(100)
   readonly #large = new Lane(1_000)
   /** The held and the queued calls, by the earliest time at which they can expire. */
@@ -42,8 +40,8 @@ export class Window {
   #isStartDue = false
 
   constructor({ clock, timers }: TimeDeps) {
-    this.#clock = clock
-    this.#timers = timers
+    this.clock = clock
+    this.timers = timers
   }
 
   /** Runs an operation when it has room. `done` is called exactly once, also after cancellation. */
@@ -65,7 +63,7 @@ export class Window {
       fail: (failed) => done({ ok: false, failure: failed })
     })
     this.enter(call)
-    return () => (call.state === 'queued' ? this.#fail(call, CANCELLED) : cancel?.())
+    return () => (call.state === 'queued' ? this.cancel(call) : cancel?.())
   }
 
   /** Watches the time of a call that waits for something else, and will `enter` afterwards. */
@@ -73,7 +71,7 @@ export class Window {
     if (call.state !== 'new') return
     if (this.#waitingBytes >= WAITING_BYTES_MAX) return this.#fail(call, NOT_ADMITTED)
     call.state = 'held'
-    call.calledAt = this.#clock.monotonic()
+    call.calledAt = this.clock.monotonic()
     this.#waitingBytes += Math.max(RECORD_BYTES, call.cost)
     this.#waiting.set(call, call.calledAt + call.limits.timeoutMs)
     if (this.#stopSweep === undefined) this.#sweepLater(call.calledAt)
@@ -82,8 +80,8 @@ export class Window {
   /** Starts the call now, or when it has its turn. */
   enter(call: WaitingCall): void {
     const lane = this.#laneOf(call)
-    if (!lane.hasRoom) lane.advance(this.#clock.monotonic())
-    if (lane.hasRoom && !lane.hasQueue) return this.admit(call)
+    if (!lane.hasRoom) lane.advance(this.clock.monotonic())
+    if ((lane.hasRoom && !lane.hasQueue) || call.limits.isNested) return this.admit(call)
     if (!call.limits.queues) return this.#fail(call, NOT_ADMITTED)
     probe('routing: a call waits for the window')
     this.hold(call)
@@ -96,8 +94,9 @@ export class Window {
   admit(call: WaitingCall): void {
     let { timeoutMs } = call.limits
     if (call.state !== 'new') {
-      timeoutMs = this.#remainingMs(call, this.#clock.monotonic())
+      timeoutMs = this.#remainingMs(call, this.clock.monotonic())
       if (timeoutMs < reserveMsOf(call)) return this.#expire(call)
+      timeoutMs = Math.ceil(timeoutMs)
       this.leave(call)
     }
     call.state = 'running'
@@ -118,6 +117,11 @@ export class Window {
       this.#waiting.remove(call)
       this.#waitingBytes -= Math.max(RECORD_BYTES, call.cost)
     }
+  }
+
+  /** Fails a call that is waiting. */
+  cancel(call: WaitingCall): void {
+    this.#fail(call, CANCELLED)
   }
 
   /** Starts the queued calls if `hasTime`, and fails all others that wait. */
@@ -142,7 +146,7 @@ export class Window {
   /** A refusal that concerns one partition or one user says nothing about the room for others. */
   onRefusal(call: Call, isNodeOverloaded: boolean): void {
     this.#isRefused = true
-    if (isNodeOverloaded) this.#laneOf(call).size.onRefusal()
+    if (isNodeOverloaded) this.#laneOf(call).size.alarm(call)
   }
 
   #laneOf({ cost }: { readonly cost: number }): Lane {
@@ -159,9 +163,9 @@ export class Window {
   #startSoon(): void {
     if (this.#isStartDue) return
     this.#isStartDue = true
-    this.#timers.soon(() => {
+    this.timers.soon(() => {
       this.#isStartDue = false
-      this.#startQueued(this.#clock.monotonic())
+      this.#startQueued(this.clock.monotonic())
     })
   }
 
@@ -173,8 +177,8 @@ export class Window {
   }
 
   #sweepLater(since: number): void {
-    this.#stopSweep = this.#timers.after(SWEEP_MS, () => {
-      const now = this.#clock.monotonic()
+    this.#stopSweep = this.timers.after(SWEEP_MS, () => {
+      const now = this.clock.monotonic()
       this.#silentMs += Math.min(now - since, 2 * SWEEP_MS)
       this.#sweep(now)
       this.#stopSweep = undefined
@@ -195,7 +199,8 @@ export class Window {
   }
 
   #expire(call: WaitingCall): void {
-    const isSilent = this.#silentMs >= reserveMsOf(call) && !this.#isRefused
+    const isSilent =
+      this.#silentMs >= Math.max(OUTAGE_MS, call.limits.timeoutMs / 2) && !this.#isRefused
     this.#fail(call, isSilent || call.isStalled ? UNANSWERED : NOT_ADMITTED)
   }
 

@@ -290,7 +290,7 @@ export class PlacementLoop {
     else
       localClient.call(
         { kind: 'forward', group, command: leaderCommand(operation) },
-        { ...options, admitted: true },
+        options,
         onOutcome
       )
   }

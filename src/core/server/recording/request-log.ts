@@ -17,7 +17,6 @@ import { REQUESTS, type Request } from '../../../base/protocol/links/request.ts'
 import { KEYS } from '../../../base/protocol/reads/get-many.ts'
 import { isScanOfMany } from '../../../base/protocol/reads/scan-batch.ts'
 import { RECENT_MS } from '../../../base/protocol/timing.ts'
-import type { LoadClass } from '../../../client/routing/calls/call.ts'
 import { CALLS } from '../../../client/routing/calls/call-kinds.ts'
 import type {
   CallOperation,
@@ -153,12 +152,6 @@ export class RequestLog {
         done(outcome)
       })
     }
-  }
-
-  shedMs(localClient: RequestRouter, load: LoadClass, key: Uint8Array): number {
-    const waitMs = localClient.shedMs(load, key)
-    if (waitMs > 0) this.shed++
-    return waitMs
   }
 
   #countResult(code: string): void {

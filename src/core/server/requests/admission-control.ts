@@ -12,7 +12,7 @@ const MIB = 1024 * 1024
 /**
  * Bounds for the limit on requests in flight. The target latency is 600 ms, because such a wait is
  * cheaper than a rejection and a retry. `min` protects throughput when a slow disk or a busy CPU
- * delays every request. `initial` is the most that one client sends at a time.
+ * delays every request. `initial` is the most that one client sends at first.
  */
 export const REQUEST_BOUNDS: AdmissionBounds = {
   targetLatencySeconds: 0.6,

@@ -2,11 +2,9 @@ import type { IncomingHttpHeaders } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
-import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import type { Backend } from '../../backend/backend.ts'
 import { API, type EndpointName } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
-import { LEADER_OVERLOADED } from '../load-shedding.ts'
 import { requestReader } from '../request.ts'
 import { internalFailure } from '../response.ts'
 import {
@@ -67,21 +65,12 @@ export class DirectRoutes {
     const backend = this.#authorize(socket, headers, url)
     if (backend === undefined) return undefined
     const trace = parseTraceId(headers) || (this.#verbose ? newTraceId() : '')
-    // `run` rejects early if the key's leader is overloaded. With a query string, leave that to the
-    // router, because the query may allow a read from a follower. A large write waits there.
-    const admitted = backend.isShedding() && !url.includes('?') && body.length < LARGE_WRITE_BYTES
     const { endpoint, operation, timeoutMs } = request
-    return { backend, socket, headers, operation, timeoutMs, trace, admitted, method, endpoint }
+    return { backend, socket, headers, operation, timeoutMs, trace, method, endpoint }
   }
 
   /** Calls `respond` once: possibly synchronously, and also after cancellation. */
   run(call: DirectCall, respond: Respond): Cancel | undefined {
-    const { backend, operation } = call
-    const { key } = operation.kind === 'get' ? operation : operation.operation
-    if (call.admitted && backend.shedMs(operation.kind, key) > 0) {
-      respond(failedResponse(call, LEADER_OVERLOADED))
-      return undefined
-    }
     try {
       return serveKey(call, respond)
     } catch (error) {

@@ -9,8 +9,10 @@ import type {
   FencedChange,
   FencedOutcome
 } from '../../../client/operations/transactions/fenced-write.ts'
+import { costOfCall } from '../../../client/routing/calls/cost.ts'
 import type { CallOf, CallOutcome, ObservedGroup } from '../../../client/routing/calls/types.ts'
 import type { Backend } from '../../backend/backend.ts'
+import { admit } from '../admission.ts'
 import { API } from '../api/table.ts'
 import { digestOf, type IdempotencyKey, runIdempotent } from '../idempotency.ts'
 import { writeFencedOnce } from '../idempotent-fence.ts'
@@ -42,7 +44,6 @@ export interface KeyRequest {
   readonly operation: Get | { readonly kind: 'mutate'; readonly operation: DataOperation }
   readonly timeoutMs: number
   readonly trace: string
-  readonly admitted: boolean
   // The direct connection serves no request that needs the following fields.
   readonly response?: ServerResponse
   readonly session?: HttpSession
@@ -77,7 +78,27 @@ export function writeOf(
 
 /** Calls `respond` once: possibly synchronously, and also after cancellation. */
 export function serveKey(request: KeyRequest, respond: Respond): Cancel {
-  const { backend, operation: call, timeoutMs, trace, admitted, fence, idempotencyKey } = request
+  const { backend, operation, timeoutMs } = request
+  let output: ResponseOutput | undefined
+  return admit<ResponseParts>(
+    backend,
+    {
+      timeoutMs,
+      cost: costOfCall(operation),
+      start: (leftMs, finish) =>
+        serve(leftMs === timeoutMs ? request : { ...request, timeoutMs: leftMs }, (parts, held) => {
+          output = held
+          finish(parts)
+        }),
+      isRefusal: ({ code }) => code === 'overloaded',
+      failed: (failure) => failedResponse(request, failure)
+    },
+    (parts) => respond(parts, output)
+  )
+}
+
+function serve(request: KeyRequest, respond: Respond): Cancel {
+  const { backend, operation: call, timeoutMs, trace, fence, idempotencyKey } = request
   if (call.kind === 'get') return serveGet(request, call, respond)
   const { operation } = call
   if (fence !== undefined || keepsTtl(operation))
@@ -87,14 +108,13 @@ export function serveKey(request: KeyRequest, respond: Respond): Cancel {
     else
       respond(withSession(request, writeResultResponse(operation, outcome.result), outcome, false))
   }
-  if (idempotencyKey === undefined)
-    return backend.call(call, { timeoutMs, trace, admitted }, finish)
+  if (idempotencyKey === undefined) return backend.call(call, { timeoutMs, trace }, finish)
   const write = { idempotencyKey, digest: digestOf(operation), operation, timeoutMs, trace }
   return runIdempotent(backend, realClock, write, finish)
 }
 
 function serveGet(request: KeyRequest, get: Get, respond: Respond): Cancel {
-  const { backend, socket, response, session, timeoutMs, trace, admitted } = request
+  const { backend, socket, response, session, timeoutMs, trace } = request
   const sessionCall = session && inSession(get, session.state, session.cluster)
   const operation = sessionCall?.operation ?? get
   let read: BudgetedRead<CallOutcome<'get'>> | undefined
@@ -103,14 +123,13 @@ function serveGet(request: KeyRequest, get: Get, respond: Respond): Cancel {
       getResponse(request, get, hideExpired(outcome, sessionCall?.observedExpiry)),
       read?.output
     )
-  if (response?.req.method === 'HEAD')
-    return backend.call(operation, { timeoutMs, trace, admitted }, finish)
+  if (response?.req.method === 'HEAD') return backend.call(operation, { timeoutMs, trace }, finish)
   read = new BudgetedRead(
     response ? targetOf(backend.output, response) : { budget: backend.output, socket },
     {
       timeoutMs,
       start: (remainingMs, mayHold, end) =>
-        backend.call(operation, { timeoutMs: remainingMs, trace, admitted }, (outcome) => {
+        backend.call(operation, { timeoutMs: remainingMs, trace }, (outcome) => {
           mayHold(heldBytesOf(outcome, request.headers['if-none-match']))
           end(outcome)
         }),

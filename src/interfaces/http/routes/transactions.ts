@@ -5,11 +5,13 @@ import {
   parseTransactionId,
   type TransactionRef
 } from '../../../base/protocol/commit/transaction.ts'
-import { failure } from '../../../base/protocol/errors.ts'
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { TransactionOutcome } from '../../../client/operations/transactions/transaction-steps.ts'
+import { costOfAll } from '../../../client/routing/calls/cost.ts'
 import type { CallOutcome, MayHold, ObservedGroup } from '../../../client/routing/calls/types.ts'
 import type { BackendOf } from '../access/http-access.ts'
+import { admit } from '../admission.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { RequestBodies } from '../body.ts'
@@ -71,14 +73,17 @@ export class TransactionRoutes {
         return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, end)
       }
       const target = targetOf(backend.output, reply.raw)
-      const run = (finish: OnOutcome): Cancel =>
+      const read = (timeoutMs: number, finish: OnOutcome): Cancel =>
         new BudgetedRead(target, {
-          timeoutMs: remainingMs,
+          timeoutMs,
           start,
           mayHaveWritten: (outcome) => outcome.ok || outcome.failure.outcome !== 'not_applied',
           done: finish,
-          fail: (failed) => finish({ ok: false, failure: failed, id: undefined })
+          fail: (failed) => finish(failedOutcome(failed))
         }).start()
+      const cost = costOfAll([...transaction.steps, ...transaction.otherwise])
+      const work = { timeoutMs: remainingMs, cost, start: read, isRefusal, failed: failedOutcome }
+      const run = (finish: OnOutcome): Cancel => admit(backend, work, finish)
       runCancellable(reply, run, (outcome) => sendOutcome(reply, outcome, session, target))
     })
   }
@@ -104,6 +109,15 @@ export class TransactionRoutes {
     })
   }
 }
+
+const failedOutcome = (failed: Failure): TransactionOutcome => ({
+  ok: false,
+  failure: failed,
+  id: undefined
+})
+
+const isRefusal = (outcome: TransactionOutcome): boolean =>
+  !outcome.ok && outcome.failure.code === 'overloaded'
 
 function sendOutcome(
   reply: HttpReply,

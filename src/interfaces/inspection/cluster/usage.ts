@@ -48,7 +48,7 @@ export async function fetchReport(
   timeoutMs: number
 ): Promise<Uint8Array | undefined> {
   const outcome = await new Promise<CallOutcome<Kind>>((done) =>
-    router.call(call, { timeoutMs, admitted: true }, done)
+    router.call(call, { timeoutMs }, done)
   )
   if (!outcome.ok && isDenial(outcome.failure)) throw errorOf(outcome.failure)
   return outcome.ok ? outcome.body : undefined

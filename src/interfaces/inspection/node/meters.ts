@@ -82,14 +82,10 @@ export class RoundTripMeter {
     if (node === undefined) return
     const { clock, call } = this.#deps
     const sentAt = clock.monotonic()
-    call(
-      { kind: 'inspect', node, body: PING },
-      { timeoutMs: PING_TIMEOUT_MS, admitted: true },
-      ({ ok }) => {
-        if (ok) this.#times.set(node, Math.round((clock.monotonic() - sentAt) * 100) / 100)
-        else this.#times.delete(node)
-        this.#ping(others)
-      }
-    )
+    call({ kind: 'inspect', node, body: PING }, { timeoutMs: PING_TIMEOUT_MS }, ({ ok }) => {
+      if (ok) this.#times.set(node, Math.round((clock.monotonic() - sentAt) * 100) / 100)
+      else this.#times.delete(node)
+      this.#ping(others)
+    })
   }
 }

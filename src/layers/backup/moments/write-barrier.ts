@@ -189,11 +189,7 @@ export class WriteBarrier {
   ): Cancel {
     const { prefixes } = this.#options
     const operation = { type: 'barrier', step, id: this.#id, prefixes } as const
-    return this.#base.call(
-      { kind: 'mutate', group, operation },
-      { timeoutMs, admitted: true },
-      done
-    )
+    return this.#base.call({ kind: 'mutate', group, operation }, { timeoutMs }, done)
   }
 }
 

@@ -103,14 +103,11 @@ test('a transaction whose reads are refused leaves time for the reply to its com
   expect(new Set(codes)).toEqual(new Set(['overloaded']))
 })
 
-test.each(['plain', 'transactions'] as const)(
-  'a call that gets no slot until its timeout ends with overloaded: %s',
-  (lane) => {
-    const cluster = warmCluster({ concurrencyMax: 1, transactionCallsMax: 1 })
-    cluster.isRefused = () => true
-    cluster.call(2, { kind: 'mutate', operation: PUT }, { timeoutMs: 5_000, queues: true, lane })
-    cluster.call(3, { kind: 'mutate', operation: PUT }, { timeoutMs: 500, queues: true, lane })
-    cluster.run(600)
-    expect(cluster.outcome(3)).toMatchObject({ failure: { code: 'overloaded' } })
-  }
-)
+test('a call that gets no room at its node until its timeout ends with overloaded', () => {
+  const cluster = warmCluster({ nodeWeightMax: 1 })
+  for (const node of NODES) cluster.frozen.add(node)
+  cluster.put(2, 'key', 5_000)
+  cluster.put(3, 'key', 500)
+  cluster.run(600)
+  expect(cluster.outcome(3)).toMatchObject({ failure: { code: 'overloaded' } })
+})

@@ -138,22 +138,8 @@ test('calls beyond inFlightMax fail immediately', () => {
   expect(cluster.router.inFlight).toBe(0)
 })
 
-test('queued calls do not count towards unqueuedMax', () => {
-  const cluster = warmCluster({ concurrencyMax: 2, unqueuedMax: 1 })
-  for (const node of NODES) cluster.frozen.add(node)
-  for (let call = 2; call < 12; call++) cluster.put(call, 'key')
-  cluster.queues = false
-  for (const call of [12, 13]) cluster.put(call, 'key')
-  const failure = { code: 'overloaded', outcome: 'not_applied' }
-  expect(cluster.outcome(13)).toMatchObject({ failure })
-  expect(cluster.router.inFlight).toBe(11)
-  cluster.queues = true
-  cluster.put(14, 'key')
-  expect(cluster.router.inFlight).toBe(12)
-})
-
-test('queued calls are sent as slots become free, or time out', () => {
-  const cluster = warmCluster({ concurrencyMax: 3 })
+test('held calls are sent as their node gets room, or time out', () => {
+  const cluster = warmCluster({ nodeWeightMax: 3 })
   const before = cluster.commands().length
   for (let call = 2; call < 12; call++) cluster.put(call, 'key')
   expect(cluster.commands().length - before).toBe(3)
@@ -167,8 +153,8 @@ test('queued calls are sent as slots become free, or time out', () => {
   expect(cluster.router.inFlight).toBe(4)
 })
 
-test('queued calls cancelled in the same turn are never sent', () => {
-  const cluster = warmCluster({ concurrencyMax: 3 })
+test('held calls cancelled in the same turn are never sent', () => {
+  const cluster = warmCluster({ nodeWeightMax: 3 })
   for (const node of NODES) cluster.frozen.add(node)
   const before = cluster.commands().length
   for (let call = 2; call < 12; call++) cluster.put(call, 'key')
@@ -181,15 +167,18 @@ test('queued calls cancelled in the same turn are never sent', () => {
   expect(cluster.commands().length - before).toBe(4)
 })
 
-test('a call that was queued for most of its timeout is not sent', () => {
-  const cluster = warmCluster({ concurrencyMax: 1 })
-  for (const node of NODES) cluster.frozen.add(node)
-  const before = cluster.commands().length
-  cluster.put(2, 'key', 1_000)
-  cluster.put(3, 'key', 1_100)
-  cluster.run(2_000)
-  expect(cluster.outcome(3)).toMatchObject({ failure: { code: 'overloaded' } })
-  expect(cluster.commands().length - before).toBe(1)
+test('the calls of a stalled partition hold back neither other partitions nor urgent calls', () => {
+  const cluster = warmCluster({ nodeWeightMax: 3 })
+  for (const group of cluster.groups) group.leader = 'nodeA'
+  cluster.updateView(cluster.view())
+  cluster.frozen.add('nodeA')
+  const position = (call: number, group: number, isUrgent = false): void =>
+    cluster.call(call, { kind: 'position', group }, { timeoutMs: 1_000, queues: true, isUrgent })
+  const before = cluster.sent.length
+  for (let call = 2; call < 12; call++) position(call, 1)
+  position(12, 2)
+  position(13, 1, true)
+  expect(cluster.sent.slice(before).map(({ request }) => request.group)).toEqual([1, 1, 1, 2, 1])
 })
 
 test('a call is retried in a new session after its session expires', () => {

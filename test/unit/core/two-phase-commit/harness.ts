@@ -121,7 +121,7 @@ export class Harness {
     const send: StepDeps['send'] = (group, command, _, onOutcome) =>
       this.#send({ group, isOwn: false }, command, onOutcome)
     const verifyRanges: StepDeps['verifyRanges'] = (_, done) => done('ended')
-    this.#sender = { stepMs: () => 4_000, verifyRanges, send, unthrottled: { send } }
+    this.#sender = { stepMs: () => 4_000, verifyRanges, send }
     this.#leader = this.#newLeader()
     this.resolver = new Resolver(this.#sender, {
       outcome: (ref, onOutcome) => void this.queries.push({ ref, onOutcome })

@@ -39,7 +39,6 @@ import type {
   TransactionRequest,
   TransactionStep
 } from '../../../../src/client/operations/transactions/transaction-steps.ts'
-import type { LoadClass } from '../../../../src/client/routing/calls/call.ts'
 import type {
   CallOperation,
   CallOutcome,
@@ -47,6 +46,7 @@ import type {
   OnOutcome,
   RequestOptions
 } from '../../../../src/client/routing/calls/types.ts'
+import type { Window } from '../../../../src/client/routing/window/window.ts'
 import { applyClusterChange } from '../../../../src/core/state/cluster-map/cluster.ts'
 import { MultisetHash } from '../../../../src/core/state/rows/multiset-hash.ts'
 import {
@@ -110,10 +110,7 @@ export class FakeBackend implements Backend {
   /** Returned instead of storing a response. */
   forcedStoreResult: NotRunResult | undefined
   reasons: readonly string[] = []
-  /** The kinds of requests that are throttled. */
-  readonly shedding = new Set<LoadClass>()
-  /** The `admitted` option of each request. */
-  readonly admitted: boolean[] = []
+  window: Window | undefined
   now = 1_000_000
   cancelCount = 0
   readonly pending: (() => void)[] = []
@@ -126,13 +123,12 @@ export class FakeBackend implements Backend {
 
   call(
     operation: CallOperation,
-    { timeoutMs, trace = '', admitted = false }: RequestOptions,
+    { timeoutMs, trace = '' }: RequestOptions,
     onOutcome: (outcome: never) => void
   ): () => void {
     const done = onOutcome as OnOutcome
     this.timeouts.push(timeoutMs)
     this.traces.push(trace)
-    this.admitted.push(admitted)
     if (this.forcedError !== undefined) throw this.forcedError
     if (this.forcedFailure !== undefined) done({ ok: false, failure: this.forcedFailure })
     else if (this.isPaused) this.pending.push(() => done(this.#serve(operation)))
@@ -210,17 +206,8 @@ export class FakeBackend implements Backend {
     return { ok: true, id, ...result, groups: this.groups }
   }
 
-  isShedding(): boolean {
-    return this.shedding.size > 0
-  }
-
   mergeableGroups(): [] {
     return []
-  }
-
-  /** The key "free" is never throttled. */
-  shedMs(kind: LoadClass, key: Uint8Array): number {
-    return this.shedding.has(kind) && tableKey(key) !== 'free' ? 50 : 0
   }
 
   forcedTransactionOutcome: TransactionOutcome | undefined

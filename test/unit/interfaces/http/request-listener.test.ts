@@ -7,7 +7,6 @@ import type { Logger } from '../../../../src/base/platform/logger.ts'
 import { STARTING_BACKEND } from '../../../../src/interfaces/backend/backend.ts'
 import { HttpAccess } from '../../../../src/interfaces/http/access/http-access.ts'
 import type { Handler } from '../../../../src/interfaces/http/exchange.ts'
-import { LoadShedder } from '../../../../src/interfaces/http/load-shedding.ts'
 import { HttpMetrics } from '../../../../src/interfaces/http/metrics.ts'
 import { RequestPipeline } from '../../../../src/interfaces/http/pipeline.ts'
 import { originsOf } from '../../../../src/interfaces/http/request-checks.ts'
@@ -24,7 +23,6 @@ async function serve(get: Handler) {
   const listener = requestListener({
     backend,
     pipeline: new RequestPipeline(),
-    shedder: new LoadShedder({ backend, access, onRejected: () => {} }),
     metrics: new HttpMetrics(logger),
     trusted,
     access,

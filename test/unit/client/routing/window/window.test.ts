@@ -25,6 +25,8 @@ interface Work {
   readonly cost?: number
   /** The time that it takes by itself, after its reply. */
   readonly ownMs?: number
+  /** How many it makes, one after the other. */
+  readonly requests?: number
   readonly isLost?: boolean
   readonly done?: (code: string) => void
 }
@@ -93,7 +95,7 @@ class Model {
   }
 
   #serve(work: Work, timeoutMs: number, end: (outcome: Outcome) => void): void {
-    const { cost = KEY_COST, ownMs = 0, isLost } = work
+    const { cost = KEY_COST, ownMs = 0, requests = 1, isLost } = work
     const { clock, timers } = this.process
     const now = clock.monotonic()
     const serviceMs = isLost ? 0 : ((cost / KEY_COST) * 1_000) / this.#perSecond
@@ -104,10 +106,11 @@ class Model {
       timers.after(timeoutMs, () => end({ ok: false, failure: failure('unknown_outcome', '') }))
       return
     }
-    const call = { operation: { kind: 'mutate' }, cost, timeoutMs, deadline: now + timeoutMs }
+    const call = { operation: { kind: 'mutate' }, cost, options: { timeoutMs }, startedAt: now }
     timers.after(replyMs, () => {
       this.window.onReply(call as Call, 'node', clock.monotonic())
-      if (ownMs === 0) end({ ok: true })
+      if (requests > 1) this.#serve({ ...work, requests: requests - 1 }, timeoutMs - replyMs, end)
+      else if (ownMs === 0) end({ ok: true })
       else timers.after(ownMs, () => end({ ok: true }))
     })
   }
@@ -129,6 +132,16 @@ test.each([2, 10])('%i times the load gets the peak rate, and no unknown outcome
   expect(model.running).toBe(0)
 })
 
+test('a long overload does not make its own queue the measure of a prompt reply', () => {
+  const model = new Model(1_000)
+  model.offer(1_000, 40_000, { limits: within(2_000), requests: 2 })
+  const { ok = 0, unknown_outcome: unknown = 0 } = model.codes
+  model.offer(1_000, 20_000, { limits: within(2_000), requests: 2 })
+  expect((model.codes.ok ?? 0) - ok).toBeGreaterThan(0.95 * 10_000)
+  expect(model.codes.unknown_outcome ?? 0).toBe(unknown)
+  expect(model.runningMax).toBeLessThan(1_100)
+})
+
 test('a timeout that the caller gives ends a waiting call in time', () => {
   const model = new Model(2_000)
   model.burst(10_000)
@@ -140,11 +153,11 @@ test('a timeout that the caller gives ends a waiting call in time', () => {
 test('the newest call goes first in a long queue, and the oldest does not starve', () => {
   const model = new Model(2_000)
   let burstEnded = 0
-  model.burst(12_000, { done: () => burstEnded++ })
-  model.run(2_500)
+  model.burst(14_000, { done: () => burstEnded++ })
+  model.run(4_200)
   expect(model.probe().ms).toBeLessThan(600)
-  model.offer(3_000, 14_000)
-  expect(burstEnded).toBe(12_000)
+  model.offer(3_000, 12_000)
+  expect(burstEnded).toBe(14_000)
 })
 
 test.each([

@@ -82,8 +82,7 @@ test('both paths make the same calls, send the same responses and count the same
   }
   const faults: Partial<FakeBackend>[] = [
     { forcedFailure: failure('overloaded', 'Grüße') },
-    { forcedError: new Error('a bug') },
-    { shedding: new Set(['get']) }
+    { forcedError: new Error('a bug') }
   ]
   for (const fault of faults) {
     for (const { backend } of [fast, general]) Object.assign(backend, fault)

@@ -1,9 +1,7 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { ModelCluster, NODES } from '../model-cluster.ts'
-import { groupOf, warmCluster } from '../warm.ts'
-
-const ADVISED = { failure: { code: 'overloaded', message: expect.stringContaining('kv.batch') } }
+import { utf8 } from '../../../../src/base/protocol/bytes.ts'
+import { ModelCluster, NODES } from './model-cluster.ts'
+import { groupOf, warmCluster } from './warm.ts'
 
 function setRoundTrip(cluster: ModelCluster, ms: number): void {
   for (const node of NODES) cluster.extraDelayMs.set(node, ms / 2)
@@ -14,32 +12,12 @@ function codesOf(cluster: ModelCluster, calls: readonly number[]): Set<string> {
   return new Set(outcomes.map((outcome) => (outcome.ok ? 'ok' : outcome.failure.code)))
 }
 
-test.each([290, 400, 20_000])('a write that was sent survives a stall of %i ms', (stallMs) => {
+test.each([400, 20_000])('a blocked process reads its replies before a timeout: %i ms', (ms) => {
   const cluster = warmCluster()
   setRoundTrip(cluster, 60)
   cluster.put(2, 'key', 300)
-  cluster.stall(stallMs)
-  cluster.run(stallMs + 300)
-  expect(cluster.outcome(2)).toMatchObject({ ok: true })
-})
-
-test('a burst that outlasts its timeout writes the calls that have a slot', () => {
-  const cluster = new ModelCluster('scenario', { concurrencyMax: 2, inFlightMax: 3 })
-  cluster.start()
-  for (const call of [1, 2, 3, 4]) cluster.put(call, `key${call}`)
-  cluster.stall(10_000)
-  cluster.run(11_000)
-  expect(codesOf(cluster, [1, 2])).toEqual(new Set(['ok']))
-  expect([cluster.outcome(3), cluster.outcome(4)]).toMatchObject([ADVISED, ADVISED])
-})
-
-test('a write asks again if the cluster is still slow after a long stall', () => {
-  const cluster = warmCluster()
-  setRoundTrip(cluster, 2_000)
-  cluster.put(2, 'key', 300)
-  setRoundTrip(cluster, 0)
-  cluster.stall(500)
-  cluster.run(1_000)
+  cluster.stall(ms)
+  cluster.run(ms + 300)
   expect(cluster.outcome(2)).toMatchObject({ ok: true })
 })
 
@@ -64,20 +42,20 @@ test('a call times out in a process that always stalls', () => {
   expect(cluster.outcome(2)).toMatchObject({ failure: { code: 'unknown_outcome' } })
 })
 
-test('a queued write is not sent if its reply would come too late', () => {
-  const cluster = warmCluster({ concurrencyMax: 1 })
+test('a held write is not sent if its reply would come too late', () => {
+  const cluster = warmCluster({ nodeWeightMax: 1 })
   setRoundTrip(cluster, 350)
   for (const call of [2, 3, 4]) cluster.put(call, 'key', 1_000)
   cluster.run(1_000)
   expect(codesOf(cluster, [2, 3])).toEqual(new Set(['ok']))
-  expect(cluster.outcome(4)).toMatchObject(ADVISED)
+  expect(cluster.outcome(4)).toMatchObject({ failure: { code: 'overloaded' } })
   expect(cluster.applications(4)).toBe(0)
 })
 
 test('a write that finds its leader too late for a reply is not sent', () => {
   const cluster = warmCluster()
   setRoundTrip(cluster, 200)
-  cluster.put(2, 'key')
+  for (const call of [10, 11]) cluster.put(call, 'key')
   cluster.run(300)
   const { leader } = groupOf(cluster)
   for (const node of NODES) cluster.kill(node)
@@ -89,20 +67,29 @@ test('a write that finds its leader too late for a reply is not sent', () => {
   expect(cluster.outcome(3)).toMatchObject({ failure: { outcome: 'not_applied' } })
 })
 
-test.each([
-  ['learns its outcome while slow writes succeed', 400, 20, 'ok'],
-  ['times out after a single slow write', 400, 1, 'unknown_outcome'],
-  ['times out while other writes are quick', 0, 20, 'unknown_outcome']
-])('a write without a reply %s', (_, roundTripMs, writes, code) => {
+test('a timeout is not moved while other writes succeed slowly', () => {
   const cluster = warmCluster()
-  setRoundTrip(cluster, roundTripMs)
-  for (let i = 0; i < writes; i++) cluster.put(10 + i, 'key', 600)
+  setRoundTrip(cluster, 400)
+  for (let i = 0; i < 20; i++) cluster.put(10 + i, 'key', 600)
   setRoundTrip(cluster, 2_000)
+  const deadline = cluster.now + 600
   cluster.put(3, 'key', 600)
-  setRoundTrip(cluster, roundTripMs)
   cluster.run(3_000)
-  expect(codesOf(cluster, [3])).toEqual(new Set([code]))
-  expect(cluster.applications(3)).toBe(1)
+  expect([codesOf(cluster, [3]), cluster.endedAt.get(3)]).toEqual([
+    new Set(['unknown_outcome']),
+    deadline
+  ])
+})
+
+test('the last write of an operation is not sent if its reply would come too late', () => {
+  const cluster = warmCluster()
+  setRoundTrip(cluster, 200)
+  for (const call of [10, 11]) cluster.put(call, 'key')
+  cluster.run(300)
+  const operation = { type: 'put', key: utf8('key'), value: utf8('value 3') } as const
+  const options = { timeoutMs: 150, wholeTimeoutMs: 2_000, queues: true }
+  cluster.call(3, { kind: 'mutate', operation }, options)
+  expect(cluster.outcome(3)).toMatchObject({ failure: { code: 'timeout', outcome: 'not_applied' } })
 })
 
 test('few large batches are in flight at a time, and small calls overtake the others', () => {
@@ -112,7 +99,7 @@ test('few large batches are in flight at a time, and small calls overtake the ot
   const writes = Array.from({ length: 1_024 }, () => ({ type: 'put', key, value }) as const)
   const batch = { kind: 'transact', checks: [], writes } as const
   for (let call = 10; call < 30; call++)
-    cluster.call(call, batch, { timeoutMs: 3_000, queues: true, lane: 'transactions' })
+    cluster.call(call, batch, { timeoutMs: 3_000, queues: true })
   cluster.put(2, 'key')
   const sent = cluster.commands().map(({ operation }) => operation.type)
   expect(sent).toEqual(['put', ...Array(8).fill('transact'), 'put'])

@@ -1,0 +1,91 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
+import { expect, test } from 'vitest'
+import type { KeyMeshError } from '../../../src/client/index.ts'
+import { ONE_NODE, type Program, runProgram } from '../../support/simulation/program.ts'
+
+// Each test makes more calls at once than the window admits.
+
+const MANY = 2_500
+
+function run(seed: string, use: (program: Program) => Promise<void>): Promise<void> {
+  return runProgram(seed, { ...ONE_NODE, checksInvariants: false }, use)
+}
+
+function slowDown({ cluster }: Program, syncMs: number): void {
+  for (const { disk } of cluster.nodes) disk.syncDelayMs = syncMs
+}
+
+const all = <T>(count: number, call: (i: number) => Promise<T>): Promise<T[]> =>
+  Promise.all(Array.from({ length: count }, (_, i) => call(i)))
+
+test('a burst that outlasts the default timeout succeeds', async () => {
+  await run('burst', async (program) => {
+    const kv = await program.connect('hurried', 1_000)
+    slowDown(program, 140)
+    const startedAt = program.runtime.monotonic()
+    await all<unknown>(4 * MANY, (i) =>
+      i % 4 === 0 ? kv.batch([{ put: `k${i}`, value: i }]) : kv.put(`k${i}`, i)
+    )
+    expect(program.runtime.monotonic() - startedAt).toBeGreaterThan(1_000)
+    expect(await all(MANY, (i) => kv.get(`k${i}`))).toEqual(await all(MANY, async (i) => i))
+  })
+})
+
+test('calls that get no turn within their own timeout are refused cheaply', async () => {
+  await run('refused', async (program) => {
+    const [kv] = program.clients
+    slowDown(program, 60)
+    await kv.put('warm', 0)
+    const startedAt = program.runtime.monotonic()
+    const update = (i: number) => kv.transaction(async (tx) => tx.put(`k${i}`, i), { timeout: 400 })
+    const ends = await all(2 * MANY, (i) => update(i).catch((error: KeyMeshError) => error))
+    expect(program.runtime.monotonic() - startedAt).toBeLessThan(410)
+    const errors = ends.filter((end) => end !== undefined)
+    expect(new Set(errors.map(({ code }) => code))).toEqual(new Set(['overloaded']))
+    expect(errors.filter(({ stack }) => !stack?.includes('\n')).length).toBeGreaterThan(MANY / 2)
+    expect(await kv.count({ prefix: 'k' })).toBe(ends.length - errors.length)
+  })
+})
+
+test('callbacks that wait for each other all run, each in the context of its caller', async () => {
+  await run('barrier', async ({ clients: [kv] }) => {
+    const storage = new AsyncLocalStorage<number>()
+    const everyone = Promise.withResolvers<void>()
+    let arrived = 0
+    const callback = async (): Promise<number | undefined> => {
+      if (++arrived === MANY) everyone.resolve()
+      await everyone.promise
+      return storage.getStore()
+    }
+    const contexts = await all(MANY, (i) => storage.run(i, () => kv.transaction(callback)))
+    expect(contexts).toEqual(await all(MANY, async (i) => i))
+  })
+})
+
+test('the calls of an admitted callback need no room', async () => {
+  await run('nested', async ({ clients: [kv] }) => {
+    const options = { retryOverloaded: false }
+    const inner = () => kv.get('k', { ...options, consistency: 'eventual' })
+    const outer = () => kv.outsideTransaction(() => kv.get('k', options))
+    const released = Promise.withResolvers<void>()
+    const fillers = all(1_023, () => kv.transaction(() => released.promise))
+    const nested = kv.transaction(() => Promise.all([inner(), outer()]))
+    await expect(kv.get('k', options)).rejects.toMatchObject({ code: 'overloaded' })
+    await nested
+    released.resolve()
+    await fillers
+  })
+})
+
+test('an aborted callback that waits never runs, and close waits for the others', async () => {
+  await run('close', async ({ clients: [kv] }) => {
+    const reads = all(MANY, (i) => kv.get(`k${i}`))
+    const controller = new AbortController()
+    let hasRun = false
+    const aborted = kv.transaction(async () => (hasRun = true), { signal: controller.signal })
+    controller.abort('stop')
+    await expect(aborted).rejects.toBe('stop')
+    await Promise.all([kv.close(), reads])
+    expect(hasRun).toBe(false)
+  })
+})
