@@ -65,8 +65,8 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/operations/transactions/consistent-get.ts',
-        from: 'if (isAtomic) done(',
-        to: 'if (reads.size >= 0) done('
+        from: 'if (isAtomic) return',
+        to: 'if (reads.size >= 0) return'
       }
     ]
   },

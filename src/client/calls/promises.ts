@@ -1,4 +1,5 @@
 import type { Cancel } from '../../base/platform/clock.ts'
+import { type Coroutine, spawn } from '../../base/platform/coroutine.ts'
 import { withoutStack } from '../../base/platform/stacks.ts'
 import {
   type Code,
@@ -46,6 +47,9 @@ export function toPromise<T extends Completion>(
     if (!isSettled) signal?.addEventListener('abort', cancel, { once: true })
   })
 }
+
+export const resultOf = <T>(coroutine: Coroutine<T>): Promise<T> =>
+  new Promise((resolve) => spawn(coroutine, resolve))
 
 /** The error of an aborted call: `signal.reason`, unless the call may have been applied. */
 export function abortError(failed: Failure, signal: AbortSignal): unknown {

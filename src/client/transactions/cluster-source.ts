@@ -1,11 +1,18 @@
+import { spawn } from '../../base/platform/coroutine.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
+import { resultOf } from '../calls/promises.ts'
 import { iterateScan } from '../keys/scan.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import type { StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
 import { readAll } from '../operations/transactions/consistent-get.ts'
 import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
 import type { TransactionRetries } from '../operations/transactions/transaction-retries.ts'
-import { distinct, nameOfKey, type ReadKey } from '../operations/transactions/transaction-steps.ts'
+import {
+  distinct,
+  nameOfKey,
+  type ReadKey,
+  type ReadSet
+} from '../operations/transactions/transaction-steps.ts'
 import type { CallbackWork } from './callback-work.ts'
 import type { AttemptSource } from './transaction-attempt.ts'
 
@@ -48,7 +55,7 @@ export class ClusterSource implements AttemptSource {
     const loop = this.#retryLoop
     const { timeoutMs } = loop.options
     const deadline = context.clock.monotonic() + loop.remainingMs
-    await new Promise<void>((resolve) => loop.beforeScan(spans, resolve))
+    await resultOf(loop.beforeScan(spans))
     const stored = { ...query, holder: loop.holder }
     yield* iterateScan(context, stored, { timeoutMs, deadline, signal, decode: (entry) => entry })
   }
@@ -56,18 +63,20 @@ export class ClusterSource implements AttemptSource {
   #readHandedOver(key: Uint8Array): boolean {
     const read = this.#retryLoop.takeHandedOver(key)
     if (read === undefined) return false
-    this.#record([read])
-    this.#reads.set(nameOfKey(key), Promise.resolve(read))
+    const name = nameOfKey(key)
+    this.readSet.set(name, read)
+    this.#reads.set(name, Promise.resolve(read))
     return true
   }
 
   #startReads(keys: readonly Uint8Array[], work: CallbackWork): void {
     if (keys.length === 0) return
-    const all = new Promise<readonly ReadKey[]>((resolve, reject) => {
+    const all = new Promise<ReadSet>((resolve, reject) => {
       work.beginRead()
-      readAll(this.#retryLoop, { keys, consistency: 'strong' }, (read) => {
+      spawn(readAll(this.#retryLoop, { keys, consistency: 'strong' }), (read) => {
         if (read.ok) {
-          resolve(this.#record(read.keysRead))
+          for (const [name, seen] of read.reads) this.readSet.set(name, seen)
+          resolve(read.reads)
           return work.endRead()
         }
         const error = this.signal.aborted ? this.signal.reason : errorOf(read.failure)
@@ -75,14 +84,9 @@ export class ClusterSource implements AttemptSource {
         work.endRead(error)
       })
     })
-    for (const [i, key] of keys.entries()) {
-      const read = all.then((seen) => seen[i] as ReadKey)
-      this.#reads.set(nameOfKey(key), read)
+    for (const name of keys.map(nameOfKey)) {
+      const read = all.then((reads) => reads.get(name) as ReadKey)
+      this.#reads.set(name, read)
     }
-  }
-
-  #record(seen: readonly ReadKey[]): readonly ReadKey[] {
-    for (const read of seen) this.readSet.set(nameOfKey(read.key), read)
-    return seen
   }
 }

@@ -1,8 +1,8 @@
 import { assert } from '../../base/platform/assert.ts'
-import type { Cancel } from '../../base/platform/clock.ts'
+import type { Coroutine } from '../../base/platform/coroutine.ts'
 import { COPIER_BARRIER, cursorKeyOf } from '../../base/protocol/backup/copy-target.ts'
 import type { Work } from '../../base/protocol/commit/transaction.ts'
-import { type Failure, failure, invalid, type OrFailure } from '../../base/protocol/errors.ts'
+import { failure, invalid, type OrFailure } from '../../base/protocol/errors.ts'
 import type { DataOperation } from '../../base/protocol/keys/operation.ts'
 import { hasCode, toPromise } from '../../client/calls/promises.ts'
 import { findCopyCursor } from '../../client/keys/copy-cursors.ts'
@@ -94,9 +94,9 @@ export class Target {
       ...this.#endpoint.timeoutFor(bytesOf(writes)),
       barrier: hasBarrier ? COPIER_BARRIER : undefined
     })
-    const { revision } = await toPromise<CommitOutcome>(signal, (done) => commit(loop, work, done))
-      .finally(() => loop.end())
-      .catch(rethrow)
+    const { revision } = await toPromise<CommitOutcome>(signal, (done) =>
+      loop.run(commit(loop, work), done)
+    ).catch(rethrow)
     this.#revision = revision
   }
 
@@ -147,22 +147,20 @@ export class Target {
 }
 
 /** `runTransaction` would refuse the source's largest transactions once the cursor is added. */
-function commit(loop: TransactionRetries, work: Work, done: (end: CommitOutcome) => void): Cancel {
+function* commit(loop: TransactionRetries, work: Work): Coroutine<CommitOutcome> {
   const keys = work.writes.map(({ key }) => key)
-  const attempt = (failed?: Failure): void => {
-    if (failed !== undefined) return done({ ok: false, failure: failed })
-    loop.transact(work, (outcome) => {
-      if (!outcome.ok) return done(outcome)
-      assert(outcome.kind === 'transact', 'a step has no idempotency key')
-      const { decision } = outcome
-      if (decision.type === 'committed') {
-        const [cursor] = decision.results
-        assert(cursor?.type === 'written', 'the first write of a step is its cursor')
-        done({ ok: true, revision: cursor.revision })
-      } else if (decision.why === 'moved') done({ ok: false, failure: MOVED })
-      else loop.retry(decision.why, keyModesOf([], keys), attempt)
-    })
+  for (;;) {
+    const outcome = yield* loop.transact(work)
+    if (!outcome.ok) return outcome
+    assert(outcome.kind === 'transact', 'a step has no idempotency key')
+    const { decision } = outcome
+    if (decision.type === 'committed') {
+      const [cursor] = decision.results
+      assert(cursor?.type === 'written', 'the first write of a step is its cursor')
+      return { ok: true, revision: cursor.revision }
+    }
+    if (decision.why === 'moved') return { ok: false, failure: MOVED }
+    const failed = yield* loop.retry(decision.why, keyModesOf([], keys))
+    if (failed !== undefined) return { ok: false, failure: failed }
   }
-  attempt()
-  return () => loop.cancel()
 }

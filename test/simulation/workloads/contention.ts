@@ -1,8 +1,9 @@
+import type { Coroutine } from '../../../src/base/platform/coroutine.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { Failure } from '../../../src/base/protocol/errors.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
-import { readAll, toReadSet } from '../../../src/client/operations/transactions/consistent-get.ts'
+import { readAll } from '../../../src/client/operations/transactions/consistent-get.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import { TransactionRetries } from '../../../src/client/operations/transactions/transaction-retries.ts'
 import {
@@ -172,28 +173,25 @@ export class ContentionWorkload implements Workload {
       if (name !== undefined) this.#added.get(name)?.push({ client: 'somebody', by: 1, outcome })
       done(completion)
     })
-    const finish = (completion: Completion): void => {
-      loop.end()
-      end(completion)
-    }
     const keys = [utf8(pointer)]
-    const attempt = (failed?: Failure): void => {
-      if (failed !== undefined) return finish({ failed })
-      readAll(loop, { keys, consistency: 'strong' }, (all) => {
-        if (!all.ok) return finish({ failed: all.failure })
-        const reads = toReadSet(all.keysRead)
-        name = KEYS[(all.keysRead[0]?.record?.revision ?? 0) % KEYS.length] as string
+    function* attempts(): Coroutine<Completion> {
+      for (;;) {
+        const all = yield* readAll(loop, { keys, consistency: 'strong' })
+        if (!all.ok) return { failed: all.failure }
+        const { reads } = all
+        const [read] = reads.values()
+        name = KEYS[(read?.record?.revision ?? 0) % KEYS.length] as string
         const add = { type: 'increment', key: utf8(name), by: 1 } as const
-        loop.transact({ checks: revisionChecks(keys, reads), writes: [add] }, (outcome) => {
-          if (!outcome.ok) return finish({ failed: outcome.failure })
-          const { decision } = outcome
-          if (decision.type === 'aborted')
-            loop.retry(decision.why, keyModesOf(keys, [add.key]), attempt)
-          else finish({ results: resultsOfSteps([add], decision.results, reads) })
-        })
-      })
+        const outcome = yield* loop.transact({ checks: revisionChecks(keys, reads), writes: [add] })
+        if (!outcome.ok) return { failed: outcome.failure }
+        const { decision } = outcome
+        if (decision.type === 'committed')
+          return { results: resultsOfSteps([add], decision.results, reads) }
+        const failed = yield* loop.retry(decision.why, keyModesOf(keys, [add.key]))
+        if (failed !== undefined) return { failed }
+      }
     }
-    attempt()
+    loop.run(attempts(), end)
   }
 
   #touch(

@@ -1,24 +1,18 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import { type Coroutine, inParallel } from '../../../base/platform/coroutine.ts'
 import { logOf, placementOf } from '../../../base/protocol/cluster/log-placement.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { TransactionRef } from '../../../base/protocol/commit/transaction.ts'
-import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import { type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
 import type { Consistency } from '../../../base/protocol/links/request.ts'
 import { MANY_KEY_BYTES_MAX, totalBytes } from '../../../base/protocol/reads/get-many.ts'
 import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
-import type {
-  CallFailure,
-  CallOutcome,
-  ObservedGroup,
-  RequestOptions,
-  Transacted
-} from '../../routing/calls/types.ts'
+import type { ObservedGroup, RequestOptions } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
-import type { KeyModes } from '../order/key-table.ts'
-import { type OnReady, TransactionRetries } from './transaction-retries.ts'
+import { TransactionRetries } from './transaction-retries.ts'
 import {
   distinct,
   nameOfKey,
@@ -44,29 +38,26 @@ const REREADS_IN_FLIGHT_MAX = 256
 const PESSIMISTIC_ROUND_MS = 100
 const CANNOT_HOLD = failure('overloaded', 'the node cannot hold the values now')
 
-/** The records at one point in time, in the order of the keys. */
-export type SnapshotOutcome =
-  | {
-      readonly ok: true
-      readonly records: readonly (ReadRecord | undefined)[]
-      readonly groups: readonly ObservedGroup[]
-    }
-  | { readonly ok: false; readonly failure: Failure }
+/** In the order of the keys. */
+type Records = readonly (ReadRecord | undefined)[]
 
-type Validation =
-  | {
-      readonly ok: true
-      readonly reads: ReadSet
-      readonly groups: readonly ObservedGroup[]
-      /** The transaction that validated the reads, if one was needed. */
-      readonly id: TransactionRef | undefined
-    }
-  | { readonly ok: false; readonly failure: Failure }
+export type ReadManyOutcome = OrFailure<{ readonly records: Records }>
 
-/** `keysRead` is in the order of the requested keys. */
-export type ReadAllOutcome =
-  | { readonly ok: true; readonly keysRead: readonly ReadKey[] }
-  | { readonly ok: false; readonly failure: Failure }
+export type SnapshotOutcome = OrFailure<{
+  readonly records: Records
+  readonly groups: readonly ObservedGroup[]
+}>
+
+export type ReadAllOutcome = OrFailure<{ readonly reads: ReadSet }>
+
+export interface ValidReads {
+  readonly reads: ReadSet
+  readonly groups: readonly ObservedGroup[]
+  /** The transaction that validated the reads, if one was needed. */
+  readonly id?: TransactionRef
+}
+
+type Validation = Coroutine<OrFailure<ValidReads>>
 
 interface ReadQuery {
   readonly keys: readonly Uint8Array[]
@@ -74,9 +65,19 @@ interface ReadQuery {
   readonly isReread?: boolean
 }
 
-export type ReadManyOutcome =
-  | { readonly ok: true; readonly records: readonly (ReadRecord | undefined)[] }
-  | { readonly ok: false; readonly failure: Failure }
+/** Reads the records in the order of `keys`. Strong reads all come from one point in time. */
+export function readMany(
+  context: CallContext,
+  { keys, consistency }: Pick<ReadQuery, 'keys' | 'consistency'>,
+  options: RequestOptions,
+  done: (read: ReadManyOutcome) => void
+): Cancel {
+  if (consistency === 'strong') return readSnapshot(context, keys, options, done)
+  const loop = new TransactionRetries(context, options)
+  return loop.run(readAll(loop, { keys: distinct(keys), consistency }), (all) =>
+    done(all.ok ? { ok: true, records: recordsOf(keys, all.reads) } : all)
+  )
+}
 
 /**
  * Reads keys at one point in time. Within a log, its leader does that in one request. Otherwise the
@@ -89,135 +90,78 @@ export function readSnapshot(
   options: RequestOptions,
   done: (outcome: SnapshotOutcome) => void
 ): Cancel {
-  const distinctKeys = distinct(keys)
-  if (distinctKeys.length > TRANSACTION_OPERATIONS_MAX) {
-    const count = distinctKeys.length
-    const message = `the read has ${count} keys; the maximum is ${TRANSACTION_OPERATIONS_MAX}`
-    done({ ok: false, failure: failure('too_large', message) })
-    return () => {}
-  }
   const loop = new TransactionRetries(context, options)
-  const end = (validation: Validation): void => {
-    loop.end()
-    if (!validation.ok) done(validation)
-    else {
-      const records = keys.map((key) => validation.reads.get(nameOfKey(key))?.record)
-      done({ ok: true, records, groups: validation.groups })
-    }
+  return loop.run(readAndValidate(loop, distinct(keys)), (valid) =>
+    done(
+      valid.ok ? { ok: true, records: recordsOf(keys, valid.reads), groups: valid.groups } : valid
+    )
+  )
+}
+
+const recordsOf = (keys: readonly Uint8Array[], reads: ReadSet): Records =>
+  keys.map((key) => reads.get(nameOfKey(key))?.record)
+
+function* readAndValidate(loop: TransactionRetries, keys: readonly Uint8Array[]): Validation {
+  if (keys.length > TRANSACTION_OPERATIONS_MAX) {
+    const message = `the read has ${keys.length} keys; the maximum is ${TRANSACTION_OPERATIONS_MAX}`
+    return { ok: false, failure: failure('too_large', message) }
   }
-  readTogether(loop, distinctKeys, (first) => {
-    if (first.ok) validateReads(loop, toReadSet(first.keysRead), end)
-    else end(first)
-  })
-  return () => loop.cancel()
+  const first = yield* readTogether(loop, keys)
+  return first.ok ? yield* validateReads(loop, first.reads) : first
 }
 
 /**
  * Turns strong reads into a snapshot. If a second round of reads finds no change, all values were
  * current between the last reply of the first round and the first request of the second.
  */
-export function validateReads(
-  loop: TransactionRetries,
-  reads: ReadSet,
-  done: (validation: Validation) => void
-): void {
+export function* validateReads(loop: TransactionRetries, reads: ReadSet): Validation {
   const isAtomic = reads.size <= 1 || [...reads.values()].every((read) => read.isOfSnapshot)
-  if (isAtomic) done({ ok: true, reads, groups: groupsOf(reads), id: undefined })
-  else new ReadValidator(loop, done).reread(reads)
+  if (isAtomic) return asValid(reads)
+  const keys = [...reads.values()].map(({ key }) => key)
+  // No back-off: it would only give the keys more time to change.
+  for (let last = reads, rereads = 1; ; rereads++) {
+    const next = yield* reread(loop, keys)
+    if (!next.ok) return next
+    if (isUnchanged(last, next.reads)) return asValid(next.reads)
+    const isCostly = keys.length > READS_IN_FLIGHT_MAX || loop.isLate
+    if (isCostly || rereads >= REREADS_MAX) return yield* readUnderLocks(loop, keys)
+    last = next.reads
+  }
 }
 
-class ReadValidator {
-  readonly #loop: TransactionRetries
-  readonly #done: (validation: Validation) => void
-  #rereads = 0
-
-  constructor(loop: TransactionRetries, done: (validation: Validation) => void) {
-    this.#loop = loop
-    this.#done = done
-  }
-
-  reread(first: ReadSet): void {
-    this.#readAll(first, (second) => {
-      if (isUnchanged(first, second)) this.#succeed(second, [], undefined)
-      else this.#onChanged(second)
-    })
-  }
-
-  #onChanged(reads: ReadSet): void {
-    const loop = this.#loop
-    const isCostly = reads.size > READS_IN_FLIGHT_MAX || loop.isLate
-    const isExhausted = ++this.#rereads >= REREADS_MAX
-    if (isExhausted || isCostly)
-      this.#validateQueued(reads, (proceed) =>
-        loop.retry('moved', modesOfReads(reads), proceed, true)
-      )
-    // No back-off: it would only give the keys more time to change.
-    else this.reread(reads)
-  }
-
-  /**
-   * Waits, through `acquire`, until no other transaction of this client writes the keys. Then reads
-   * and validates them again.
-   */
-  #validateQueued(reads: ReadSet, acquire: (proceed: OnReady) => void): void {
-    acquire((error) => {
-      if (error !== undefined) this.#done({ ok: false, failure: error })
-      else this.#readAll(reads, (next) => this.#rereadOrTransact(next))
-    })
-  }
-
-  /**
-   * Reads the keys once more. If the two reads differ, validates the second with a transaction.
-   * That is the last resort, because other transactions' pending writes often block it.
-   */
-  #rereadOrTransact(first: ReadSet): void {
-    this.#readAll(first, (second) => {
-      if (isUnchanged(first, second)) this.#succeed(second, [], undefined)
-      else this.#transact(second)
-    })
-  }
-
-  #transact(reads: ReadSet): void {
+/**
+ * Waits until nobody else writes the keys, and reads them twice. If the two reads differ, a
+ * transaction validates the second. That is the last resort, because other transactions' pending
+ * writes often block it.
+ */
+function* readUnderLocks(loop: TransactionRetries, keys: readonly Uint8Array[]): Validation {
+  const modes = sharedModes(keys)
+  let failed = yield* loop.retry('moved', modes, true)
+  while (failed === undefined) {
+    const first = yield* reread(loop, keys)
+    if (!first.ok) return first
+    const second = yield* reread(loop, keys)
+    if (!second.ok) return second
+    const { reads } = second
+    if (isUnchanged(first.reads, reads)) return asValid(reads)
     probe('operations: a transaction validates a snapshot')
-    const keys = [...reads.values()].map(({ key }) => key)
-    const work = { checks: revisionChecks(keys, reads), writes: [] }
-    this.#loop.transact(work, (outcome) => this.#onOutcome(reads, outcome))
-  }
-
-  #onOutcome(reads: ReadSet, outcome: Transacted | CallFailure): void {
-    if (!outcome.ok) {
-      this.#done({ ok: false, failure: asReadFailure(outcome.failure) })
-      return
-    }
+    const outcome = yield* loop.transact({ checks: revisionChecks(keys, reads), writes: [] })
+    if (!outcome.ok) return { ok: false, failure: asReadFailure(outcome.failure) }
     const { decision, groups, id } = outcome
-    if (decision.type === 'committed') {
-      this.#succeed(reads, groups, id)
-      return
-    }
-    const { why } = decision
-    this.#validateQueued(reads, (proceed) => this.#loop.retry(why, modesOfReads(reads), proceed))
+    if (decision.type === 'committed')
+      return { ok: true, reads, groups: groupsOf(reads, groups), id }
+    failed = yield* loop.retry(decision.why, modes)
   }
-
-  #succeed(reads: ReadSet, more: readonly ObservedGroup[], id: TransactionRef | undefined): void {
-    this.#done({ ok: true, reads, groups: groupsOf(reads, more), id })
-  }
-
-  #readAll(reads: ReadSet, proceed: (reads: ReadSet) => void): void {
-    const keys = [...reads.values()].map(({ key }) => key)
-    readAll(this.#loop, { keys, consistency: 'strong', isReread: true }, (all) => {
-      if (all.ok) proceed(toReadSet(all.keysRead))
-      else this.#done(all)
-    })
-  }
+  return { ok: false, failure: failed }
 }
 
-function modesOfReads(reads: ReadSet): KeyModes {
-  return sharedModes([...reads.values()].map(({ key }) => key))
-}
+const reread = (loop: TransactionRetries, keys: readonly Uint8Array[]) =>
+  readAll(loop, { keys, consistency: 'strong', isReread: true })
 
-export function toReadSet(keysRead: readonly ReadKey[]): ReadSet {
-  return new Map(keysRead.map((read) => [nameOfKey(read.key), read]))
-}
+const asValid = (reads: ReadSet) => ({ ok: true, reads, groups: groupsOf(reads) }) as const
+
+export const toReadSet = (keysRead: readonly ReadKey[]): ReadSet =>
+  new Map(keysRead.map((read) => [nameOfKey(read.key), read]))
 
 /** The highest applied index of each group, sorted by group. */
 export function groupsOf(
@@ -260,26 +204,22 @@ export function asReadFailure(failed: Failure): Failure {
 }
 
 /** Like a strong `readAll`, but first tries one request, whose reads need no validation. */
-export function readTogether(
+export function* readTogether(
   loop: TransactionRetries,
-  keys: readonly Uint8Array[],
-  done: (all: ReadAllOutcome) => void
-): void {
-  const readEach = (): void => readAll(loop, { keys, consistency: 'strong' }, done)
-  if (!fitsOneRequest(loop.context.map, keys)) return readEach()
-  loop.call({ kind: 'get-many', keys }, (outcome) => {
-    if (!outcome.ok) return done(outcome)
-    const { reads } = outcome
-    if (reads.length === 0) return readEach()
-    const bytes = totalBytes(reads.flatMap(({ record }) => record?.value ?? []))
-    if (loop.options.mayHold?.(bytes) === false) return done({ ok: false, failure: CANNOT_HOLD })
-    const keysRead = reads.map((read, i) => ({
-      ...read,
-      key: keys[i] as Uint8Array,
-      isOfSnapshot: true
-    }))
-    done({ ok: true, keysRead })
-  })
+  keys: readonly Uint8Array[]
+): Coroutine<ReadAllOutcome> {
+  const fits = fitsOneRequest(loop.context.map, keys)
+  const outcome = fits ? yield* loop.call({ kind: 'get-many', keys }) : undefined
+  if (outcome?.ok === false) return outcome
+  if (!outcome?.reads.length) return yield* readAll(loop, { keys, consistency: 'strong' })
+  const bytes = totalBytes(outcome.reads.flatMap(({ record }) => record?.value ?? []))
+  if (loop.options.mayHold?.(bytes) === false) return { ok: false, failure: CANNOT_HOLD }
+  const keysRead = outcome.reads.map((read, i) => ({
+    ...read,
+    key: keys[i] as Uint8Array,
+    isOfSnapshot: true
+  }))
+  return { ok: true, reads: toReadSet(keysRead) }
 }
 
 function fitsOneRequest(map: ClusterMap | undefined, keys: readonly Uint8Array[]): boolean {
@@ -295,120 +235,32 @@ export function logOfKey(map: ClusterMap, key: Uint8Array): ReturnType<typeof lo
 }
 
 /** Reads the keys concurrently. The first failure cancels the remaining reads. */
-export function readAll(
+export function* readAll(
   loop: TransactionRetries,
-  query: ReadQuery,
-  done: (all: ReadAllOutcome) => void
-): void {
-  loop.beforeRead(query.keys, () => new ParallelReader(loop, query, done).advance())
-}
-
-class ParallelReader {
-  readonly #loop: TransactionRetries
-  readonly #query: ReadQuery
-  readonly #done: (all: ReadAllOutcome) => void
-  readonly #keysRead: ReadKey[] = []
-  readonly #cancels = new Map<number, Cancel>()
-  #next = 0
-  #completed = 0
-  #bytes = 0
-  #isDone = false
-  #isAdvancing = false
-
-  constructor(loop: TransactionRetries, query: ReadQuery, done: (all: ReadAllOutcome) => void) {
-    this.#loop = loop
-    this.#query = query
-    this.#done = done
-  }
-
-  advance(): void {
-    // Avoids recursion when a read completes synchronously.
-    if (this.#isAdvancing) return
-    this.#isAdvancing = true
-    const { keys } = this.#query
-    const isReread = this.#query.isReread === true || this.#loop.isPessimistic
-    const scale = Math.max(1, this.#loop.leaderRoundTripMs / PESSIMISTIC_ROUND_MS)
-    const inFlightMax = isReread ? REREADS_IN_FLIGHT_MAX * scale : READS_IN_FLIGHT_MAX
-    while (!this.#isDone && this.#next < keys.length && this.#inFlight < inFlightMax) {
-      this.#read(this.#next++)
-    }
-    this.#isAdvancing = false
-    if (this.#isDone || this.#completed < keys.length) return
-    this.#isDone = true
-    this.#done({ ok: true, keysRead: this.#keysRead })
-  }
-
-  get #inFlight(): number {
-    return this.#next - this.#completed
-  }
-
-  #read(index: number): void {
-    const key = this.#query.keys[index] as Uint8Array
-    const { consistency } = this.#query
-    let isDone = false
-    const { holder } = this.#loop
-    const cancel = this.#loop.call({ kind: 'get', key, consistency, holder }, (outcome) => {
-      isDone = true
-      this.#cancels.delete(index)
-      this.#completed++
-      if (!this.#isDone) this.#onOutcome(index, outcome)
-    })
-    if (!isDone) this.#cancels.set(index, cancel)
-  }
-
-  #onOutcome(index: number, outcome: CallOutcome<'get'>): void {
-    if (!outcome.ok) {
-      this.#fail(outcome.failure)
-      return
-    }
+  { keys, consistency, isReread }: ReadQuery
+): Coroutine<ReadAllOutcome> {
+  yield* loop.beforeRead(keys)
+  const scale = Math.max(1, loop.leaderRoundTripMs / PESSIMISTIC_ROUND_MS)
+  const inFlightMax =
+    isReread || loop.isPessimistic ? REREADS_IN_FLIGHT_MAX * scale : READS_IN_FLIGHT_MAX
+  const keysRead: ReadKey[] = []
+  let completed = 0
+  let bytes = 0
+  const failed = yield* inParallel(keys, inFlightMax, function* (key, index) {
+    const outcome = yield* loop.call({ kind: 'get', key, consistency, holder: loop.holder })
+    if (!outcome.ok) return outcome.failure
     const { record, group, applied, absentSince } = outcome
-    this.#bytes += record?.value.length ?? 0
-    if (this.#bytes > TRANSACTION_BYTES_MAX) {
-      const message =
-        `the values have at least ${this.#bytes} bytes; the maximum for one read is ` +
-        `${TRANSACTION_BYTES_MAX}. Read fewer keys at a time`
-      this.#fail(failure('too_large', message))
-      return
-    }
-    const expectedBytes = (this.#bytes / this.#completed) * this.#query.keys.length
-    const { mayHold } = this.#loop.options
-    if (mayHold?.(this.#bytes, Math.min(expectedBytes, TRANSACTION_BYTES_MAX)) === false) {
-      this.#fail(CANNOT_HOLD)
-      return
-    }
-    const key = this.#query.keys[index] as Uint8Array
     const absence = absentSince === undefined ? {} : { absentSince }
-    this.#keysRead[index] = { key, record, group, applied, ...absence }
-    this.advance()
-  }
-
-  #fail(failed: Failure): void {
-    this.#isDone = true
-    for (const cancel of [...this.#cancels.values()]) cancel()
-    this.#done({ ok: false, failure: failed })
-  }
+    keysRead[index] = { key, record, group, applied, ...absence }
+    bytes += record?.value.length ?? 0
+    if (bytes > TRANSACTION_BYTES_MAX) return tooManyBytes(bytes)
+    const expectedBytes = Math.min((bytes / ++completed) * keys.length, TRANSACTION_BYTES_MAX)
+    return loop.options.mayHold?.(bytes, expectedBytes) === false ? CANNOT_HOLD : undefined
+  })
+  return failed ? { ok: false, failure: failed } : { ok: true, reads: toReadSet(keysRead) }
 }
 
-/** Reads the records in the order of `keys`. Strong reads all come from one point in time. */
-export function readMany(
-  context: CallContext,
-  {
-    keys,
-    consistency
-  }: { readonly keys: readonly Uint8Array[]; readonly consistency: Consistency },
-  options: RequestOptions,
-  done: (read: ReadManyOutcome) => void
-): Cancel {
-  if (consistency === 'strong') return readSnapshot(context, keys, options, done)
-  const loop = new TransactionRetries(context, options)
-  readAll(loop, { keys: distinct(keys), consistency }, (all) => {
-    loop.end()
-    if (!all.ok) {
-      done(all)
-      return
-    }
-    const byName = new Map(all.keysRead.map((read) => [nameOfKey(read.key), read.record]))
-    done({ ok: true, records: keys.map((key) => byName.get(nameOfKey(key))) })
-  })
-  return () => loop.cancel()
+function tooManyBytes(bytes: number): Failure {
+  const limit = `the maximum for one read is ${TRANSACTION_BYTES_MAX}. Read fewer keys at a time`
+  return failure('too_large', `the values have at least ${bytes} bytes; ${limit}`)
 }

@@ -1,3 +1,4 @@
+import { type Coroutine, inParallel, spawn } from '../../../base/platform/coroutine.ts'
 import { equalBytes } from '../../../base/protocol/bytes.ts'
 import type { AbortReason } from '../../../base/protocol/commands/result.ts'
 import {
@@ -12,10 +13,12 @@ import type { CallOutcome, MergedSet, RequestOptions } from '../../routing/calls
 import { pagesOfGroups } from '../../routing/merged-scans.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
 import type { BaseContext } from '../base-context.ts'
+import { request } from '../requests.ts'
 import { entriesFor, MERGED_LIMIT_MAX, PAGES_IN_FLIGHT_MAX } from '../scans/scan.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
-type Done = (why?: AbortReason) => void
+/** Returns a reason unless the ranges are unchanged. */
+type Verdict = Coroutine<AbortReason | undefined>
 
 /** `readAt` is an applied index at or before which the scan of the group began. */
 export type ScannedRange = RangeCheck & { readonly readAt?: number | undefined }
@@ -48,30 +51,13 @@ const KEYS_ONLY = { reverse: false, keysOnly: true, bytesMax: SCAN_BYTES_MAX } a
 export function verifyRanges(
   verification: Verification,
   checks: readonly RangeCheck[],
-  done: Done
+  done: (why?: AbortReason) => void
 ): void {
-  const tasks = tasksOf(verification, checks).reverse()
-  let running = 0
-  let isDone = false
-  const end: Done = (why) => {
-    running--
-    if (isDone) return
-    isDone = why !== undefined
-    if (isDone) done(why)
-    else advance()
-  }
-  const advance = (): void => {
-    while (!isDone && running < PAGES_IN_FLIGHT_MAX && tasks.length > 0) {
-      const task = tasks.pop() as Task
-      running++
-      if ('set' in task) verifyMerged(verification, task, (check) => tasks.push(check), end)
-      else verifyRange(verification, task, end)
-    }
-    if (isDone || running > 0) return
-    isDone = true
-    done()
-  }
-  advance()
+  const tasks = tasksOf(verification, checks)
+  const defer = (check: RangeCheck): void => void tasks.push(check)
+  const verify = (task: Task): Verdict =>
+    'set' in task ? verifyMerged(verification, task, defer) : verifyRange(verification, task)
+  spawn(inParallel(tasks, PAGES_IN_FLIGHT_MAX, verify), done)
 }
 
 function tasksOf({ mergeableGroups }: Verification, checks: readonly RangeCheck[]): Task[] {
@@ -96,12 +82,11 @@ const nameOfSpan = ({ start, end }: KeySpan): string =>
   JSON.stringify([nameOfKey(start), end && nameOfKey(end)])
 
 /** Calls `defer` for each check that one merged page cannot decide. */
-function verifyMerged(
+function* verifyMerged(
   verification: Verification,
   { set, span, checks }: MergedChecks,
-  defer: (check: RangeCheck) => void,
-  done: Done
-): void {
+  defer: (check: RangeCheck) => void
+): Verdict {
   const asksForCreation = [...checks.values()].some(
     ({ noCreationAfter }) => noCreationAfter !== undefined
   )
@@ -109,17 +94,16 @@ function verifyMerged(
   const share = entriesFor(MERGED_LIMIT_MAX, set.groups.length)
   const read = { consistency: 'strong', holder: verification.holder } as const
   const operation = { kind: 'merged-scan', ...set, scan, share, ...read } as const
-  verification.call(operation, optionsOf(verification), (outcome) => {
-    if (!outcome.ok) return done(reasonOf(outcome))
-    for (const group of outcome.unserved) defer(checks.get(group) as RangeCheck)
-    for (const { group, page, applied } of pagesOfGroups(outcome)) {
-      const check = checks.get(group) as RangeCheck
-      if (page.next !== undefined) defer(check)
-      else if (!matches(check, page.entries)) return done('moved')
-      else if (applied > (check.noCreationAfter ?? Infinity)) return done('ended')
-    }
-    done()
-  })
+  const outcome = yield* request(verification, operation, optionsOf(verification))
+  if (!outcome.ok) return reasonOf(outcome)
+  for (const group of outcome.unserved) defer(checks.get(group) as RangeCheck)
+  for (const { group, page, applied } of pagesOfGroups(outcome)) {
+    const check = checks.get(group) as RangeCheck
+    if (page.next !== undefined) defer(check)
+    else if (!matches(check, page.entries)) return 'moved'
+    else if (applied > (check.noCreationAfter ?? Infinity)) return 'ended'
+  }
+  return undefined
 }
 
 const optionsOf = ({ clock, deadline }: Verification): RequestOptions => ({
@@ -132,29 +116,24 @@ const reasonOf = ({ failure }: CallOutcome & { readonly ok: false }): AbortReaso
 const matches = ({ count, digest }: RangeCheck, found: readonly KeyRevision[]): boolean =>
   found.length === count && equalBytes(rangeDigest(found), digest)
 
-function verifyRange(verification: Verification, check: RangeCheck, done: Done): void {
-  const { call, clock, deadline, holder } = verification
+function* verifyRange(verification: Verification, check: RangeCheck): Verdict {
+  const { clock, deadline, holder } = verification
   const { group, end, count, noCreationAfter } = check
   const asksForCreation = noCreationAfter !== undefined
   const found: KeyRevision[] = []
-  const readFrom = (start: Uint8Array, pageSize: number): void => {
+  // Request a larger page each time, because deleted and expired keys can fill a whole page.
+  for (let start = check.start, pageSize = count + 1; ; pageSize *= 8) {
     const entriesMax = Math.min(SCAN_ENTRIES_MAX, pageSize)
     const scan = { start, end, ...KEYS_ONLY, asksForCreation, entriesMax }
-    call(
-      { kind: 'scan', group, scan, consistency: 'strong', holder },
-      optionsOf(verification),
-      (outcome) => {
-        if (!outcome.ok) return done(reasonOf(outcome))
-        const { entries, next } = outcome.page
-        found.push(...entries)
-        if (next === undefined ? !matches(check, found) : found.length > count) done('moved')
-        else if (outcome.applied > (noCreationAfter ?? Infinity)) done('ended')
-        else if (next === undefined) done()
-        else if (clock.monotonic() >= deadline) done('ended')
-        // Request a larger page each time, because deleted and expired keys can fill a whole page.
-        else readFrom(next, 8 * entriesMax)
-      }
-    )
+    const operation = { kind: 'scan', group, scan, consistency: 'strong', holder } as const
+    const outcome = yield* request(verification, operation, optionsOf(verification))
+    if (!outcome.ok) return reasonOf(outcome)
+    const { entries, next } = outcome.page
+    found.push(...entries)
+    if (next === undefined ? !matches(check, found) : found.length > count) return 'moved'
+    if (outcome.applied > (noCreationAfter ?? Infinity)) return 'ended'
+    if (next === undefined) return undefined
+    if (clock.monotonic() >= deadline) return 'ended'
+    start = next
   }
-  readFrom(check.start, count + 1)
 }

@@ -1,5 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import { type Coroutine, inParallel, within } from '../../../base/platform/coroutine.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type {
   IdempotentRequest,
@@ -10,14 +11,9 @@ import type {
   NotRunReason,
   StoredTransactionResult
 } from '../../../base/protocol/commands/result.ts'
-import type {
-  Check,
-  LockCheck,
-  TransactionRef,
-  Work
-} from '../../../base/protocol/commit/transaction.ts'
+import type { Check, TransactionRef, Work } from '../../../base/protocol/commit/transaction.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
-import { valueBytesOf, WRITES } from '../../../base/protocol/keys/operation.ts'
+import { type DataOperation, valueBytesOf, WRITES } from '../../../base/protocol/keys/operation.ts'
 import { outOfBounds } from '../../../base/protocol/keys/out-of-bounds.ts'
 import {
   IDEMPOTENT_REQUEST_TTL_MS,
@@ -30,16 +26,16 @@ import type {
   CallOutcome,
   ObservedGroup,
   RequestOptions,
-  Stored
+  Stored,
+  Transacted
 } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import {
   groupsOf,
   hasSameRevisions,
-  type ReadAllOutcome,
   readAll,
   readTogether,
-  toReadSet,
+  type ValidReads,
   validateReads
 } from './consistent-get.ts'
 import {
@@ -48,7 +44,7 @@ import {
   STORED_READS,
   type StoredReads
 } from './stored-reads.ts'
-import { type OnReady, TransactionRetries } from './transaction-retries.ts'
+import { TransactionRetries } from './transaction-retries.ts'
 import {
   checkRequestSize,
   checkResultSize,
@@ -81,15 +77,17 @@ const OBSERVE_TIMEOUT_MS = 1_000
 /** The retry delay when a partition cannot store more idempotency keys until old ones expire. */
 const FULL_RETRY_MS = 10_000
 
-type Done = (outcome: TransactionOutcome) => void
+/** An attempt ends the transaction, unless it is aborted. */
+type Ending = TransactionOutcome | { readonly why: AbortCause }
 
-interface CommitResult {
-  readonly results: readonly KeyResult[]
-  readonly groups: readonly ObservedGroup[]
-  readonly id: TransactionRef
+interface Committed extends Pick<Transacted, 'groups' | 'id'> {
+  readonly decision: { readonly results: readonly KeyResult[] }
 }
-/** The lock conditions that are satisfied. */
-type HeldLocks = ReadonlySet<Check>
+
+/** The steps that the conditions have chosen, and the reads on which that choice rests. */
+interface Branch extends StoredReads {
+  readonly steps: readonly TransactionStep[]
+}
 
 /**
  * Runs a transaction, retrying aborted attempts until the deadline. `done` is called exactly once,
@@ -99,345 +97,236 @@ export function runTransaction(
   context: CallContext,
   request: TransactionRequest,
   options: RequestOptions,
-  done: Done
+  done: (outcome: TransactionOutcome) => void
 ): Cancel {
   const tooLarge = checkRequestSize(request)
   if (tooLarge !== undefined) {
-    done({ ok: false, failure: tooLarge, id: undefined })
+    done(failedOutcome(tooLarge))
     return () => {}
   }
   const loop = new TransactionRetries(context, options)
-  const end: Done = (outcome) => {
-    loop.end()
-    done(outcome)
-  }
-  new TransactionRunner(loop, request, end).start()
-  return () => loop.cancel()
+  return loop.run(new TransactionRunner(loop, request).run(), done)
 }
 
 /** Retries aborted attempts, which have no effect, but never an attempt of unknown outcome. */
 class TransactionRunner {
   readonly #loop: TransactionRetries
   readonly #request: TransactionRequest
-  readonly #done: Done
   /** The keys of the conditions and of the gets in both branches. */
   readonly #keys: readonly Uint8Array[]
+  /** The writes of both branches. */
+  readonly #writes: readonly DataOperation[]
   /** True once the idempotency key has been claimed and no stored result was found for it. */
   #isClaimed = false
   /** True once a fenced write is known to have lost its lock. */
   #isFenced = false
 
-  constructor(loop: TransactionRetries, request: TransactionRequest, done: Done) {
+  constructor(loop: TransactionRetries, request: TransactionRequest) {
     this.#loop = loop
     this.#request = request
-    this.#done = done
     const { if: conditions, steps, otherwise } = request
     this.#keys = distinct([...keysOf(conditions), ...readsOf(steps), ...readsOf(otherwise)])
+    this.#writes = [...writesOf(steps), ...writesOf(otherwise)]
   }
 
-  /**
-   * Runs the first attempt. If another transaction of this client needs one of the keys
-   * exclusively, the attempt queues first.
-   */
-  start(): void {
-    const { steps, isFencedWrite } = this.#request
-    const isBlind = writesOf(steps).length > 0 && readsOf(steps).length === 0
-    const run = (): void => (isBlind ? this.#commitBlind() : this.#readKeys())
-    const modes = sharedModes([...this.#keys, ...this.#writtenKeys])
-    if (!isFencedWrite && this.#loop.mustQueue(modes))
-      this.#loop.acquireKeys(modes, this.#orFail(run))
-    else run()
-  }
-
-  get #writtenKeys(): readonly Uint8Array[] {
-    const { steps, otherwise } = this.#request
-    return [...writesOf(steps), ...writesOf(otherwise)].map(({ key }) => key)
-  }
-
-  #orFail(run: () => void): OnReady {
-    return (error) => {
-      if (error === undefined) run()
-      else this.#fail(error)
-    }
-  }
-
-  /** Commits without reading first; the groups evaluate the conditions. */
-  #commitBlind(): void {
-    const { if: checks, steps } = this.#request
-    if (this.#failIfTooLarge(steps, NO_READS)) return
-    const stored = { failed: [], reads: NO_READS }
-    this.#transact({ checks, writes: writesOf(steps) }, stored, (outcome) => {
-      const aborted = this.#handleOutcome(outcome, (committed) =>
-        this.#onCommitted(steps, NO_READS, committed)
-      )
-      if (aborted === undefined) return
+  *run(): Coroutine<TransactionOutcome> {
+    const loop = this.#loop
+    const { if: checks, steps, isFencedWrite } = this.#request
+    const writtenKeys = this.#writes.map(({ key }) => key)
+    const modes = sharedModes([...this.#keys, ...writtenKeys])
+    // The first attempt queues only if another transaction of this client needs a key exclusively.
+    let failed =
+      !isFencedWrite && loop.mustQueue(modes) ? yield* loop.acquireKeys(modes) : undefined
+    // A blind attempt commits without reading first; the groups evaluate the conditions.
+    let isBlind = writesOf(steps).length > 0 && readsOf(steps).length === 0
+    while (failed === undefined) {
+      let ending = isBlind
+        ? yield* this.#commit({ failed: [], steps, reads: NO_READS }, checks)
+        : yield* this.#readAndCommit()
+      if ('ok' in ending) return ending
+      const rejection = rejectionOf(ending.why)
       // These abort reasons may mean that a condition failed. That includes rejections, because
       // only one group's reason is reported, and the condition may be in another group.
-      const mayBeCondition =
-        aborted === 'moved' || aborted === 'fenced' || rejectionOf(aborted) !== undefined
-      if (mayBeCondition && checks.length > 0) {
+      const mayBeCondition = ending.why === 'moved' || ending.why === 'fenced' || rejection
+      if (isBlind && mayBeCondition && checks.length > 0) {
         // Release the keys before reading them. A condition probably failed, so other transactions
         // need not wait for this one.
-        this.#loop.releaseKeys()
-        this.#readKeys()
-      } else this.#retry(aborted, () => this.#commitBlind())
-    })
+        loop.releaseKeys()
+        isBlind = false
+        continue
+      }
+      if (rejection !== undefined) {
+        ending = yield* this.#reject(rejection)
+        if ('ok' in ending) return ending
+        isBlind = false
+      }
+      if (ending.why === 'lease_full') return this.#failed(LEASE_FULL)
+      failed = yield* loop.retry(ending.why, keyModesOf(this.#keys, writtenKeys))
+    }
+    return this.#failed(failed)
   }
 
-  #transact(
-    work: Work,
-    stored: StoredReads,
-    done: (outcome: CallOutcome<'transact'>) => void
-  ): void {
-    const { idempotency, allowsLowDisk } = this.#request
-    if (idempotency === undefined) {
-      this.#loop.transact(allowsLowDisk ? { ...work, allowsLowDisk } : work, done)
-      return
-    }
-    const idempotent = idempotencyOf(idempotency, this.#stepsOf(stored.failed), stored)
-    const tooLarge = checkIdempotentSize(work, idempotent)
-    if (tooLarge === undefined) this.#loop.transact({ ...work, idempotent }, done)
-    else this.#fail(tooLarge)
-  }
-
-  /**
-   * Ends a transaction that writes nothing. If it has an idempotency key, the result is stored
-   * first, so that concurrent duplicates get the same result.
-   */
-  #finishWithoutWrites(stored: StoredReads, end: () => void): void {
-    if (this.#request.idempotency === undefined) {
-      end()
-      return
-    }
-    this.#transact({ checks: [], writes: [] }, stored, (outcome) => {
-      const isUnknown = !outcome.ok && outcome.failure.outcome === 'unknown'
-      const reported = isUnknown ? { ...outcome, failure: idempotencyUnavailable() } : outcome
-      const aborted = this.#handleOutcome(reported, end)
-      if (aborted !== undefined) this.#retry(aborted, () => this.#readKeys())
-    })
+  *#readAndCommit(): Coroutine<Ending> {
+    const { idempotency, isFencedWrite } = this.#request
+    const held = new Set<Check>()
+    let ending: Ending | undefined
+    if (idempotency !== undefined && !this.#isClaimed) ending = yield* this.#claim(idempotency)
+    // A lock that was lost before the reads is also lost at their time. A fenced write relies on
+    // the converse instead; see `#decide`.
+    if (!isFencedWrite) ending ??= yield* this.#checkLocks(held)
+    if (ending !== undefined) return ending
+    // A commit checks the reads of a transaction that writes.
+    const all =
+      this.#writes.length === 0 && !this.#loop.isPessimistic
+        ? yield* readTogether(this.#loop, this.#keys)
+        : yield* readAll(this.#loop, { keys: this.#keys, consistency: 'strong' })
+    if (!all.ok) return this.#failed(all.failure)
+    if (isFencedWrite) ending = yield* this.#checkLocks(held)
+    return ending ?? (yield* this.#decide(all.reads, held))
   }
 
   /**
    * Claims the idempotency key, or replays its stored result. This precedes the reads, so that a
    * retry succeeds even if the transaction's keys are unavailable.
    */
-  #claim(idempotency: IdempotentRequest): void {
-    this.#loop.call({ kind: 'claim', operation: { type: 'claim', idempotency } }, (outcome) => {
-      if (outcome.ok && outcome.kind === 'stored') this.#done(replayOutcome(this.#request, outcome))
-      else if (!outcome.ok) {
-        this.#fail(
-          outcome.failure.outcome === 'unknown' ? idempotencyUnavailable() : outcome.failure
-        )
-      } else if (outcome.result.type === 'not-run') {
-        this.#fail(notRunFailure(outcome.result.why))
-      } else {
-        this.#isClaimed = true
-        this.#readKeys()
-      }
-    })
-  }
-
-  #readKeys(): void {
-    const { idempotency } = this.#request
-    if (idempotency !== undefined && !this.#isClaimed) {
-      this.#claim(idempotency)
-      return
-    }
-    const checkLocks = (done: (held: HeldLocks) => void): void =>
-      this.#checkLocks(locksOf(this.#request.if), new Set(), done)
-    // A lock that was lost before the reads is also lost at their time. A fenced write relies on
-    // the converse instead; see `#decide`.
-    if (this.#request.isFencedWrite)
-      this.#read((reads) => checkLocks((held) => this.#decide(reads, held)))
-    else checkLocks((held) => this.#read((reads) => this.#decide(reads, held)))
-  }
-
-  #read(done: (reads: ReadSet) => void): void {
-    const onRead = (all: ReadAllOutcome): void => {
-      if (all.ok) done(toReadSet(all.keysRead))
-      else this.#fail(all.failure)
-    }
-    // A commit checks the reads of a transaction that writes.
-    if (this.#writtenKeys.length === 0 && !this.#loop.isPessimistic)
-      readTogether(this.#loop, this.#keys, onRead)
-    else readAll(this.#loop, { keys: this.#keys, consistency: 'strong' }, onRead)
+  *#claim(idempotency: IdempotentRequest): Coroutine<TransactionOutcome | undefined> {
+    const operation = { type: 'claim', idempotency } as const
+    const outcome = yield* this.#loop.call({ kind: 'claim', operation })
+    if (!outcome.ok) return this.#failed(asUnstored(outcome.failure))
+    if (outcome.kind === 'stored') return replayOutcome(this.#request, outcome)
+    if (outcome.result.type === 'not-run') return this.#failed(notRunFailure(outcome.result.why))
+    this.#isClaimed = true
+    return undefined
   }
 
   /**
-   * Checks each lock condition in a separate transaction. A failed condition is not checked again
-   * at commit, because an invalid lock token never becomes valid again.
+   * Checks each lock condition in a separate transaction, and adds those that hold to `held`. A
+   * failed one is not checked again at commit, because an invalid token never becomes valid again.
    */
-  #checkLocks(
-    [lock, ...others]: readonly LockCheck[],
-    held: Set<Check>,
-    done: (held: HeldLocks) => void
-  ): void {
-    if (lock === undefined) {
-      done(held)
-      return
+  *#checkLocks(held: Set<Check>): Coroutine<Ending | undefined> {
+    for (const lock of this.#request.if.filter(({ type }) => type === 'lock')) {
+      const sent = this.#settle(yield* this.#loop.transact({ checks: [lock], writes: [] }))
+      if ('decision' in sent) held.add(lock)
+      else if ('ok' in sent || sent.why !== 'fenced') return sent
     }
-    this.#loop.transact({ checks: [lock], writes: [] }, (outcome) => {
-      const aborted = this.#handleOutcome(outcome, () =>
-        this.#checkLocks(others, held.add(lock), done)
-      )
-      if (aborted === 'fenced') this.#checkLocks(others, held, done)
-      else if (aborted !== undefined) this.#retry(aborted, () => this.#readKeys())
-    })
+    return undefined
   }
 
   /**
    * Chooses between `steps` and `otherwise`. The keys were read at different times, so the commit
    * checks that their revisions are unchanged.
    */
-  #decide(reads: ReadSet, held: HeldLocks): void {
-    const { failed, steps } = this.#chooseBranch(reads, held)
-    if (this.#failIfTooLarge(steps, reads)) return
-    const writes = writesOf(steps)
+  *#decide(firstReads: ReadSet, held: ReadonlySet<Check>): Coroutine<Ending> {
+    let branch = this.#chooseBranch(firstReads, held)
     // The lock of a fenced write was checked after its key was read, so it was held at that time.
-    if (writes.length === 0 && (held.size === 0 || this.#request.isFencedWrite)) {
-      this.#finishReadOnly(reads, held)
-      return
+    if (writesOf(branch.steps).length === 0 && (held.size === 0 || this.#request.isFencedWrite)) {
+      const tooLarge = checkResultSize(branch.steps, firstReads)
+      if (tooLarge !== undefined) return this.#failed(tooLarge)
+      const validation = yield* validateReads(this.#loop, firstReads)
+      if (!validation.ok) return this.#failed(validation.failure)
+      // The keys may have changed meanwhile.
+      branch = this.#chooseBranch(validation.reads, held)
+      if (writesOf(branch.steps).length === 0)
+        return yield* this.#finishReadOnly(branch, validation)
     }
-    const keys = [...keysOf(this.#request.if), ...readsOf(steps)]
-    const checks = [...held, ...revisionChecks(keys, reads)]
-    this.#transact({ checks, writes }, { failed, reads }, (outcome) => {
-      const aborted = this.#handleOutcome(outcome, (committed) => {
-        if (failed.length > 0) probe('operations: a transaction writes in its else branch')
-        this.#onCommitted(steps, reads, committed, failed)
-      })
-      if (aborted === undefined) return
-      const retry = (why: AbortCause): void => this.#retry(why, () => this.#readKeys())
-      if (rejectionOf(aborted) === undefined || keys.length === 0) retry(aborted)
-      else this.#checkUnchanged(keys, reads, (isSame) => retry(isSame ? aborted : 'moved'))
-    })
+    const { steps, reads } = branch
+    const keys = distinct([...keysOf(this.#request.if), ...readsOf(steps)])
+    const ending = yield* this.#commit(branch, [...held, ...revisionChecks(keys, reads)])
+    if ('ok' in ending || rejectionOf(ending.why) === undefined || keys.length === 0) return ending
+    // An abort gives the reason of only one group. A rejected write is the outcome only if the
+    // reads that chose its branch were still current, and those may be in other groups.
+    const current = yield* readAll(this.#loop, { keys, consistency: 'strong' })
+    if (!current.ok) return this.#failed(current.failure)
+    return hasSameRevisions(current.reads, reads) ? ending : { why: 'moved' }
   }
 
-  /**
-   * An abort gives the reason of only one group. A rejected write is the outcome only if the reads
-   * that chose its branch were still current, and those may be in other groups.
-   */
-  #checkUnchanged(keys: readonly Uint8Array[], reads: ReadSet, done: (isSame: boolean) => void) {
-    readAll(this.#loop, { keys: distinct(keys), consistency: 'strong' }, (all) => {
-      if (all.ok) done(hasSameRevisions(toReadSet(all.keysRead), reads))
-      else this.#fail(all.failure)
-    })
-  }
-
-  /**
-   * Finishes a transaction whose chosen branch has no writes. Validates the reads and chooses the
-   * branch again, since the keys may have changed.
-   */
-  #finishReadOnly(reads: ReadSet, held: HeldLocks): void {
-    validateReads(this.#loop, reads, (validation) => {
-      if (!validation.ok) {
-        this.#fail(validation.failure)
-        return
-      }
-      const { failed, steps } = this.#chooseBranch(validation.reads, held)
-      if (writesOf(steps).length > 0) {
-        this.#decide(validation.reads, held)
-        return
-      }
-      if (this.#failIfTooLarge(steps, validation.reads)) return
-      const results = resultsOfSteps(steps, [], validation.reads)
-      const { groups } = validation
-      // Omit the transaction id if the request has an idempotency key. A retry gets the stored
-      // result, which has no id, and both replies should match.
-      const id = this.#request.idempotency === undefined ? validation.id : undefined
-      this.#finishWithoutWrites({ failed, reads: validation.reads }, () => {
-        this.#done({ ok: true, id, committed: failed.length === 0, failed, results, groups })
-      })
-    })
-  }
-
-  #failIfTooLarge(steps: readonly TransactionStep[], reads: ReadSet): boolean {
-    const tooLarge = checkResultSize(steps, reads)
-    if (tooLarge !== undefined) this.#fail(tooLarge)
-    return tooLarge !== undefined
-  }
-
-  #chooseBranch(
-    reads: ReadSet,
-    held: HeldLocks
-  ): { failed: readonly number[]; steps: readonly TransactionStep[] } {
-    const failed = this.#request.if.flatMap((check, index) => {
+  #chooseBranch(reads: ReadSet, held: ReadonlySet<Check>): Branch {
+    const { if: conditions, steps, otherwise } = this.#request
+    const failed = conditions.flatMap((check, index) => {
       const isMet =
         check.type === 'lock'
           ? held.has(check)
           : holds(check, reads.get(nameOfKey(check.key))?.record)
       return isMet ? [] : [index]
     })
-    return { failed, steps: this.#stepsOf(failed) }
+    return { failed, steps: failed.length === 0 ? steps : otherwise, reads }
   }
 
-  #stepsOf(failed: readonly number[]): readonly TransactionStep[] {
-    return failed.length === 0 ? this.#request.steps : this.#request.otherwise
+  *#commit(branch: Branch, checks: readonly Check[]): Coroutine<Ending> {
+    const { failed, steps, reads } = branch
+    const tooLarge = checkResultSize(steps, reads)
+    if (tooLarge !== undefined) return this.#failed(tooLarge)
+    const sent = this.#settle(yield* this.#transact({ checks, writes: writesOf(steps) }, branch))
+    if (!('decision' in sent)) return sent
+    if (failed.length > 0) probe('operations: a transaction writes in its else branch')
+    const results = resultsOfSteps(steps, sent.decision.results, reads)
+    const groups = groupsOf(reads, sent.groups)
+    return { ok: true, id: sent.id, committed: failed.length === 0, failed, results, groups }
   }
 
-  /** Returns the reason if the attempt was aborted; handles every other outcome itself. */
-  #handleOutcome(
-    outcome: CallOutcome<'transact'>,
-    commit: (commit: CommitResult) => void
-  ): AbortCause | undefined {
-    if (!outcome.ok) {
-      this.#fail(outcome.failure, outcome.id)
-      return undefined
-    }
-    if (outcome.kind === 'stored') {
-      this.#done(replayOutcome(this.#request, outcome))
-      return undefined
-    }
-    const { decision, groups, id } = outcome
-    if (this.#request.isFencedWrite && decision.type === 'aborted' && decision.why === 'fenced')
-      this.#isFenced = true
-    if (decision.type === 'aborted') return decision.why
-    commit({ results: decision.results, groups, id })
-    return undefined
-  }
-
-  #onCommitted(
-    steps: readonly TransactionStep[],
-    reads: ReadSet,
-    { results: writeResults, groups: more, id }: CommitResult,
-    failed: readonly number[] = []
-  ): void {
-    const results = resultsOfSteps(steps, writeResults, reads)
-    const groups = groupsOf(reads, more)
-    this.#done({ ok: true, id, committed: failed.length === 0, failed, results, groups })
-  }
-
-  #retry(why: AbortCause, run: () => void): void {
-    const rejection = rejectionOf(why)
-    if (why === 'lease_full') this.#fail(LEASE_FULL)
-    else if (rejection !== undefined) {
-      const stored = { rejection, failed: [], reads: NO_READS }
-      this.#finishWithoutWrites(stored, () => this.#reject(rejectionFailure(rejection)))
-    } else this.#loop.retry(why, keyModesOf(this.#keys, this.#writtenKeys), this.#orFail(run))
+  *#finishReadOnly(branch: Branch, { groups, id: validatedBy }: ValidReads): Coroutine<Ending> {
+    const { failed, steps, reads } = branch
+    const tooLarge = checkResultSize(steps, reads)
+    const ending = tooLarge ? this.#failed(tooLarge) : yield* this.#store(branch)
+    // Omit the transaction id if the request has an idempotency key. A retry gets the stored
+    // result, which has no id, and both replies should match.
+    const id = this.#request.idempotency === undefined ? validatedBy : undefined
+    const results = resultsOfSteps(steps, [], reads)
+    return ending ?? { ok: true, id, committed: failed.length === 0, failed, results, groups }
   }
 
   /**
-   * Reports the failure together with the groups' applied indexes, so that later session reads see
-   * the state that caused it.
+   * Reports a rejected write together with the groups' applied indexes, so that later session reads
+   * see the state that caused it.
    */
-  #reject(failed: Failure): void {
-    const { steps, otherwise } = this.#request
-    const updates = [...writesOf(steps), ...writesOf(otherwise)].filter(
-      ({ type }) => WRITES[type].canFail
-    )
-    observeGroups(this.#loop, distinct(updates.map(({ key }) => key)), (groups) => {
-      this.#done({ ok: false, failure: failed, id: undefined, groups })
-    })
+  *#reject(rejection: Rejection): Coroutine<Ending> {
+    const { steps } = this.#request
+    const ending = yield* this.#store({ rejection, failed: [], steps, reads: NO_READS })
+    if (ending !== undefined) return ending
+    const updates = this.#writes.filter(({ type }) => WRITES[type].canFail)
+    const groups = yield* observeGroups(this.#loop, distinct(updates.map(({ key }) => key)))
+    return { ok: false, failure: rejectionFailure(rejection), id: undefined, groups }
   }
 
-  #fail(failed: Failure, id?: TransactionRef): void {
-    const { steps, otherwise } = this.#request
-    const isReadOnly = writesOf(steps).length + writesOf(otherwise).length === 0
+  /**
+   * With an idempotency key, stores the result of a transaction that writes nothing, so that
+   * concurrent duplicates get the same. Returns undefined if that result stands.
+   */
+  *#store(branch: Branch): Coroutine<Ending | undefined> {
+    if (this.#request.idempotency === undefined) return undefined
+    const outcome = yield* this.#transact({ checks: [], writes: [] }, branch)
+    if (!outcome.ok) return this.#failed(asUnstored(outcome.failure), outcome.id)
+    const sent = this.#settle(outcome)
+    return 'decision' in sent ? undefined : sent
+  }
+
+  *#transact(work: Work, branch: Branch): Coroutine<CallOutcome<'transact'>> {
+    const { idempotency, allowsLowDisk } = this.#request
+    if (idempotency === undefined)
+      return yield* this.#loop.transact(allowsLowDisk ? { ...work, allowsLowDisk } : work)
+    const idempotent = idempotencyOf(idempotency, branch.steps, branch)
+    const tooLarge = checkIdempotentSize(work, idempotent)
+    if (tooLarge !== undefined) return { ok: false, failure: tooLarge }
+    return yield* this.#loop.transact({ ...work, idempotent })
+  }
+
+  /** Passes a commit on, and turns every other outcome into the ending of the attempt. */
+  #settle(outcome: CallOutcome<'transact'>): Committed | Ending {
+    if (!outcome.ok) return this.#failed(outcome.failure, outcome.id)
+    if (outcome.kind === 'stored') return replayOutcome(this.#request, outcome)
+    const { decision, groups, id } = outcome
+    if (decision.type === 'committed') return { decision, groups, id }
+    if (this.#request.isFencedWrite && decision.why === 'fenced') this.#isFenced = true
+    return { why: decision.why }
+  }
+
+  #failed(failed: Failure, id?: TransactionRef): TransactionOutcome {
     // Writes report `timeout` as `unavailable`, which tells the caller that nothing was written.
-    const isTimeout = failed.code === 'timeout' && !isReadOnly
+    const isTimeout = failed.code === 'timeout' && this.#writes.length > 0
     const reported = isTimeout ? failure('unavailable', failed.message) : failed
     // Report `fenced` even if the key's revision cannot be read.
     const isFenced = this.#isFenced && failed.outcome === 'not_applied'
-    this.#done({ ok: false, failure: isFenced ? FENCED : reported, id })
+    return { ok: false, failure: isFenced ? FENCED : reported, id }
   }
 }
 
@@ -454,17 +343,15 @@ export function rejectionOf(why: AbortCause): Rejection | undefined {
   return why === 'absent' ? 'not_found' : why
 }
 
-function idempotencyUnavailable(): Failure {
+/** A call that only stores something under the idempotency key changes no data. */
+function asUnstored(failed: Failure): Failure {
+  if (failed.outcome !== 'unknown') return failed
   const message = 'the partition that stores the Idempotency-Key did not confirm the request'
   return failure('unavailable', `${message}. Nothing was written; retry with the same key`)
 }
 
 function keysOf(checks: readonly Check[]): readonly Uint8Array[] {
   return checks.flatMap(({ type, key }) => (type === 'lock' ? [] : [key]))
-}
-
-function locksOf(checks: readonly Check[]): readonly LockCheck[] {
-  return checks.filter((check) => check.type === 'lock')
 }
 
 export function idempotencyOf(
@@ -551,30 +438,14 @@ function failedOutcome(why: Failure): TransactionOutcome {
  * Reads the applied index of each key's group. Best effort: omits groups that do not reply within
  * OBSERVE_TIMEOUT_MS.
  */
-function observeGroups(
-  loop: TransactionRetries,
-  keys: readonly Uint8Array[],
-  done: (groups: readonly ObservedGroup[]) => void
-): void {
+function* observeGroups(loop: TransactionRetries, keys: readonly Uint8Array[]) {
   const groups: ObservedGroup[] = []
-  let remaining = keys.length
-  let stop: Cancel | undefined
-  const end = (): void => {
-    if (stop === undefined) return
-    stop()
-    stop = undefined
-    done(groups)
-  }
-  stop = loop.context.timers.after(OBSERVE_TIMEOUT_MS, end)
-  if (remaining === 0) end()
-  for (const key of keys) {
-    loop.call({ kind: 'get', key, consistency: 'strong' }, (outcome) => {
-      if (outcome.ok) {
-        groups.push({ group: outcome.group, applied: outcome.applied })
-      }
-      if (--remaining === 0) end()
-    })
-  }
+  const reads = inParallel(keys, Infinity, function* (key) {
+    const outcome = yield* loop.call({ kind: 'get', key, consistency: 'strong' })
+    if (outcome.ok) groups.push({ group: outcome.group, applied: outcome.applied })
+  })
+  yield* within(loop.context.timers, OBSERVE_TIMEOUT_MS, reads)
+  return groups
 }
 
 export function notRunFailure(why: NotRunReason): Failure {

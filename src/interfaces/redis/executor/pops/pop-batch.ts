@@ -1,10 +1,8 @@
+import { spawn } from '../../../../base/platform/coroutine.ts'
 import type { Check } from '../../../../base/protocol/commit/transaction.ts'
 import type { Failure } from '../../../../base/protocol/errors.ts'
 import type { KeyModes } from '../../../../client/operations/order/key-table.ts'
-import {
-  type OnReady,
-  TransactionRetries
-} from '../../../../client/operations/transactions/transaction-retries.ts'
+import { TransactionRetries } from '../../../../client/operations/transactions/transaction-retries.ts'
 import type { Completed } from '../../../../client/redis/call.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
 import type { AbortCause, MayHold, OutcomeWaiter } from '../../../../client/routing/calls/types.ts'
@@ -79,7 +77,9 @@ export class PopBatch implements OutcomeWaiter {
   }
 
   start(): void {
-    this.#afterPause(() => this.#loop.acquireKeys(exclusive(this.#storedKeys), this.#attempt))
+    this.#afterPause(() =>
+      spawn(this.#loop.acquireKeys(exclusive(this.#storedKeys)), this.#attempt)
+    )
   }
 
   #afterPause(proceed: () => void): void {
@@ -88,7 +88,7 @@ export class PopBatch implements OutcomeWaiter {
     else this.#source.deps.context.timers.after(pauseMs, proceed)
   }
 
-  readonly #attempt: OnReady = (failed) => {
+  readonly #attempt = (failed: Failure | undefined): void => {
     if (failed !== undefined) return this.#fail(failed)
     const { deps, awaitedKeys, pacer } = this.#source
     // A hint stays wrong for seconds if its poll waits at a deposed leader.
@@ -103,7 +103,7 @@ export class PopBatch implements OutcomeWaiter {
     this.#rows.fetch(unknown, this.#onFetched)
   }
 
-  readonly #onFetched: OnReady = (failed) => {
+  readonly #onFetched = (failed: Failure | undefined): void => {
     const rows = this.#rows
     if (failed !== undefined) return this.#fail(failed)
     if (rows.isOutdated) return this.#retry('moved')
@@ -168,7 +168,7 @@ export class PopBatch implements OutcomeWaiter {
       ({ key, revision }): Check => ({ type: 'revision', key, revision })
     )
     // The evaluation has checked the disks for each command.
-    this.#loop.transact({ checks, writes, allowsLowDisk: true, waiter: this }, (outcome) => {
+    spawn(this.#loop.transact({ checks, writes, allowsLowDisk: true, waiter: this }), (outcome) => {
       if (!outcome.ok) return this.#fail(outcome.failure)
       if (outcome.decision.type === 'aborted') return this.#retry(outcome.decision.why)
       this.#source.pacer.onCommit(this.#conflicts)
@@ -185,7 +185,7 @@ export class PopBatch implements OutcomeWaiter {
     const mustLock = this.#attempts >= pacer.optimisticAttempts
     const modes = exclusive(this.#rows.storedKeys)
     this.#loop.releaseKeys()
-    this.#afterPause(() => this.#loop.retry(why, modes, this.#attempt, mustLock))
+    this.#afterPause(() => spawn(this.#loop.retry(why, modes, mustLock), this.#attempt))
   }
 
   #fail(failure: Failure): void {
