@@ -23,7 +23,8 @@ export class Lane {
   /** The weights of the running calls of this generation, and of the previous one. */
   #current = 0
   #previous = 0
-  #wasFull = false
+  /** The highest sum of both in this round. */
+  #usedMax = 0
   #needsProbe = false
   #turns = 0
   #oldest: WaitingCall | undefined
@@ -42,9 +43,9 @@ export class Lane {
   }
 
   advance(now: number): void {
-    const replies = this.size.endRound(now, this.#wasFull)
+    const replies = this.size.endRound(now, this.#usedMax)
     if (replies === undefined) return
-    this.#wasFull = this.hasQueue
+    this.#usedMax = this.#current + this.#previous
     this.#needsProbe = replies === 'silent' && this.hasQueue
     if (replies !== 'prompt' && ++this.#rounds < GENERATION_ROUNDS) return
     this.#generation++
@@ -56,7 +57,7 @@ export class Lane {
   onStart(call: WaitingCall): void {
     call.generation = this.#generation
     this.#current += weightOf(call.cost)
-    this.#wasFull ||= !this.hasRoom
+    this.#usedMax = Math.max(this.#usedMax, this.#current + this.#previous)
   }
 
   onEnd({ generation, cost }: WaitingCall): void {

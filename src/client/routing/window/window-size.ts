@@ -2,14 +2,18 @@ import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Call } from '../calls/call.ts'
 import type { CallKind } from '../calls/types.ts'
 
-/** `initial` is what an idle node admits. Mere delay shrinks the window only to `ample`. */
-const SIZE = { min: 16, ample: 512, initial: 1_024, max: 8_192 }
+/**
+ * `initial` is what an idle node admits. Delay that endangers no call shrinks the window only to
+ * `ample`. Fewer running calls than `light` are not the cause of any delay.
+ */
+const SIZE = { min: 16, light: 64, ample: 512, initial: 1_024, max: 8_192 }
 const GROWTH = 1.25
 const SHRINKAGE = 0.75
 /** Replies are prompt if on average they take at most twice the shortest time, plus this. */
 const DELAY_MS_MAX = 100
-/** The share of a round's replies that may be refusals, or so late that they endanger the call. */
-const ALARMING_SHARE_MAX = 1 / 20
+/** A request may spend this share of its spare time in queues. */
+const QUEUEING_SHARE = 1 / 3
+const REFUSALS_PER_REPLY_MAX = 1 / 20
 const SHORTEST_LIFE_MS = 10_000
 
 /**
@@ -22,7 +26,7 @@ export class WindowSize {
   readonly #roundMsMin: number
   readonly #shortestMs = new Map<NodeId, Partial<Record<CallKind, number>>>()
   #forgottenAt = 0
-  #shrunkAt = Number.NEGATIVE_INFINITY
+  #reactedAt = Number.NEGATIVE_INFINITY
   /** The mean of the last round. It fades while no reply arrives. */
   #replyMs = 0
   #round = newRound(0)
@@ -31,52 +35,57 @@ export class WindowSize {
     this.#roundMsMin = roundMsMin
   }
 
-  onReply(call: Call, node: NodeId, now: number): void {
-    const {
-      operation: { kind },
-      startedAt,
-      options
-    } = call
+  onReply({ operation: { kind }, startedAt, options }: Call, node: NodeId, now: number): void {
     const ms = now - startedAt
     const byKind = this.#shortestMs.get(node) ?? {}
     const shortestMs = Math.min(ms, byKind[kind] ?? ms)
     if (shortestMs === ms) this.#shortestMs.set(node, { ...byKind, [kind]: ms })
-    this.#round.replies++
-    this.#round.totalMs += ms
-    this.#round.delayMs += Math.max(0, ms - 2 * shortestMs)
-    if (ms - shortestMs > Math.max(DELAY_MS_MAX, (options.timeoutMs - shortestMs) / 3))
-      this.alarm(call)
+    const allowedMs = Math.max(DELAY_MS_MAX, QUEUEING_SHARE * (options.timeoutMs - shortestMs))
+    const round = this.#round
+    round.replies++
+    round.totalMs += ms
+    round.delayMs += Math.max(0, ms - 2 * shortestMs)
+    round.pressure += (ms - shortestMs) / allowedMs
   }
 
-  /** For a refusal or a late reply. A call from before the last shrinking is no news. */
-  alarm({ startedAt }: Call): void {
-    if (startedAt >= this.#shrunkAt) this.#round.alarms++
+  /** The refusal of a call from before the last reaction to refusals is no news. */
+  onRefusal({ startedAt }: Call): void {
+    if (startedAt >= this.#reactedAt) this.#round.refusals++
   }
 
-  /** Ends the round if it is over, and returns how the cluster has answered in it. */
-  endRound(now: number, wasFull: boolean): 'prompt' | 'slow' | 'silent' | undefined {
-    const { startedAt, replies, totalMs, delayMs, alarms } = this.#round
+  /**
+   * Ends the round if it is over, and returns how the cluster has answered in it. `used` is the
+   * most weight that has run in it.
+   */
+  endRound(now: number, used: number): 'prompt' | 'slow' | 'silent' | undefined {
+    const { startedAt, replies, totalMs, delayMs, pressure, refusals } = this.#round
     const replyMs = replies === 0 ? this.#replyMs / 2 : totalMs / replies
     if (now - startedAt < Math.max(this.#roundMsMin, replyMs)) return undefined
     this.#replyMs = replyMs
     this.#round = newRound(now)
+    const wasFull = used >= this.value
     // Behind a standing queue of this client's own making, no reply shows the shortest time.
-    if (now - this.#forgottenAt > SHORTEST_LIFE_MS && (!wasFull || this.value === SIZE.min)) {
+    if (now - this.#forgottenAt > SHORTEST_LIFE_MS && (!wasFull || used < 2 * SIZE.light)) {
       this.#forgottenAt = now
       this.#shortestMs.clear()
     }
-    if (alarms > ALARMING_SHARE_MAX * replies)
-      return this.#shrink(Math.max(SIZE.min, (this.value * replies) / (replies + alarms)))
+    if (refusals > REFUSALS_PER_REPLY_MAX * replies) {
+      this.#reactedAt = now
+      this.#resize(Math.max(SHRINKAGE, replies / (replies + refusals)) * this.value)
+      return 'slow'
+    }
     if (replies === 0) return 'silent'
-    if (delayMs > DELAY_MS_MAX * replies) return this.#shrink(Math.min(this.value, SIZE.ample))
-    if (wasFull || this.value < SIZE.initial) this.value = Math.min(SIZE.max, this.value * GROWTH)
-    return 'prompt'
+    // By Little's law, the time in queues is proportional to the running calls.
+    const safe = used < SIZE.light ? SIZE.max : (used * replies) / pressure
+    const isDelayed = delayMs > DELAY_MS_MAX * replies
+    const unfilled = wasFull ? SIZE.max : Math.max(SIZE.initial, this.value)
+    const wanted = isDelayed ? Math.max(SIZE.ample, SHRINKAGE * this.value) : unfilled
+    this.#resize(Math.min(wanted, safe, GROWTH * this.value))
+    return isDelayed || pressure > replies ? 'slow' : 'prompt'
   }
 
-  #shrink(min: number): 'slow' {
-    if (this.value > min) this.#shrunkAt = this.#round.startedAt
-    this.value = Math.max(min, this.value * SHRINKAGE)
-    return 'slow'
+  #resize(size: number): void {
+    this.value = Math.max(SIZE.min, size)
   }
 }
 
@@ -85,5 +94,7 @@ const newRound = (startedAt: number) => ({
   replies: 0,
   totalMs: 0,
   delayMs: 0,
-  alarms: 0
+  /** The sum of the parts of their allowed time that the requests have spent in queues. */
+  pressure: 0,
+  refusals: 0
 })

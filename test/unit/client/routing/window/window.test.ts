@@ -132,6 +132,19 @@ test.each([2, 10])('%i times the load gets the peak rate, and no unknown outcome
   expect(model.running).toBe(0)
 })
 
+test('a window that is too large for the timeouts has shrunk before an overload begins', () => {
+  const model = new Model(600)
+  const limits = within(1_000)
+  let isCalm = true
+  const calm: Work = { limits, done: () => isCalm && model.call(calm) }
+  model.burst(170, calm)
+  model.run(3_000)
+  isCalm = false
+  model.offer(3_000, 5_000, { limits })
+  expect(Object.keys(model.codes).sort()).toEqual(['ok', 'overloaded'])
+  expect(model.codes.ok).toBeGreaterThan(0.95 * 600 * 8)
+})
+
 test('a long overload does not make its own queue the measure of a prompt reply', () => {
   const model = new Model(1_000)
   model.offer(1_000, 40_000, { limits: within(2_000), requests: 2 })
