@@ -7,7 +7,7 @@ import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { DataOperation } from '../../base/protocol/keys/operation.ts'
 import { BATCH_WRITES_MAX, LARGE_WRITE_BYTES } from '../../base/protocol/limits.ts'
-import { unknownOutcome } from '../routing/calls/call.ts'
+import { NOT_ADMITTED, unknownOutcome } from '../routing/calls/call.ts'
 import { groupOf } from '../routing/calls/transaction-plan.ts'
 import type { CallOutcome, OnOutcome, RequestOptions } from '../routing/calls/types.ts'
 import type { BaseContext } from './base-context.ts'
@@ -46,6 +46,8 @@ class Run {
   progressAt: number | undefined
   /** Set by a skip, until a write has got a result by itself. */
   goesAlone = false
+  /** Whether its latest write has got a result. */
+  isAnswered = false
 
   get first(): Member | undefined {
     while (this.members[this.next]?.hasEnded) this.next++
@@ -77,6 +79,10 @@ class Member {
     this.hasEnded = true
     this.stopTimer?.()
     this.write.done(outcome)
+  }
+
+  expire(): void {
+    this.fail(this.run.isAnswered ? NOT_ADMITTED : TOO_LATE)
   }
 
   fail(failed: Failure): void {
@@ -120,7 +126,7 @@ export class WriteBatches {
       const lastsMs = write.hasFixedDeadline ? write.options.timeoutMs : Infinity
       if (lastsMs < waitMsMax)
         member.stopTimer = this.#context.timers.after(lastsMs, () => {
-          if (member.batch === undefined) member.fail(TOO_LATE)
+          if (member.batch === undefined) member.expire()
         })
       waitMsMax = Math.max(waitMsMax, lastsMs)
       return () => this.#cancel(member)
@@ -150,7 +156,7 @@ export class WriteBatches {
     for (const run of runs) {
       run.startedAt ??= now
       run.progressAt ??= now
-      while (run.first && isTooLate(run.first, now)) run.first.fail(TOO_LATE)
+      while (run.first && isTooLate(run.first, now)) run.first.expire()
       const { first } = run
       if (first === undefined) continue
       const bytes = operationBytes(first.write.operation)
@@ -219,6 +225,7 @@ export class WriteBatches {
       const own = outcome.ok && outcome.kind === 'write-batch' ? outcome.outcomes[i] : outcome
       member.batch = undefined
       if (own === undefined || own.ok) run.goesAlone = own === undefined
+      run.isAnswered = own?.ok === true
       if (own?.ok) run.progressAt = undefined
       if (own !== undefined && !isStopped) member.end(own)
       else if (member.isCancelled) member.fail(CANCELLED)

@@ -118,6 +118,16 @@ test('orders with two counters go on beside a set that has lost its majority', a
   })
 })
 
+test('a write gets its turn if the only earlier one needs a lost partition', async () => {
+  await runProgram('alone', APART, async (program) => {
+    const [kv] = program.clients
+    await loseOnePartition(program)
+    const doomed = errorOf(order(kv, LOST, 1, 60_000))
+    expect(await kv.increment(TOTAL)).toMatchObject({ value: PARTITIONS + 1 })
+    expect(await doomed).toMatchObject({ message: expect.stringContaining('has no leader') })
+  })
+})
+
 test('orders that keep no healthy write waiting outlast an outage', async () => {
   await runProgram('patient', APART, async (program) => {
     const [kv] = program.clients

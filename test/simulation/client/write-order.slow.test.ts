@@ -236,7 +236,7 @@ test('a burst on one key is refused in part, and leaves no outcome unknown', asy
     await moveAway(program, 200)
     const calls = upTo(4_000).map(() => errorOf(kv.increment('key', 1, { timeout: 1_000 })))
     const errors = (await Promise.all(calls)).filter((error) => error instanceof Error)
-    expect(new Set(errors.map((error) => Object(error).outcome))).toEqual(new Set(['not_applied']))
+    expect(new Set(errors.map((error) => Object(error).code))).toEqual(new Set(['overloaded']))
     expect(await kv.get('key')).toBe(4_000 - errors.length)
   })
 })

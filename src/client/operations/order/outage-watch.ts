@@ -5,7 +5,7 @@ import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { ELECTION_MS, FAILOVER_MS, TICK_MS } from '../../../base/protocol/timing.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
-import type { ReadContext } from '../call-context.ts'
+import type { CallContext } from '../call-context.ts'
 import { nameOfKey, type TransactionRequest } from '../transactions/transaction-steps.ts'
 import { type Claim, isAwaited, type Place } from './key-table.ts'
 
@@ -23,7 +23,7 @@ interface Watched extends Claim {
  * sends no requests, because the router keeps fetching the cluster's view while a reply is overdue.
  */
 export class OutageWatch {
-  readonly #context: ReadContext
+  readonly #context: CallContext
   /** The unfinished transactions, with the group of each key once that has been needed. */
   readonly #transactions = new TransientMap<Watched, Map<string, GroupId> | undefined>()
   #stopTimer: Cancel | undefined
@@ -31,7 +31,7 @@ export class OutageWatch {
   #seenAt = Number.NEGATIVE_INFINITY
   #leaderlessSince = new Map<GroupId, number>()
 
-  constructor(context: ReadContext) {
+  constructor(context: CallContext) {
     this.#context = context
   }
 
@@ -73,11 +73,14 @@ export class OutageWatch {
   }
 
   readonly #tick = (): void => {
-    const { clock, timers, view } = this.#context
+    const { clock, timers, view, window } = this.#context
     this.#stopTimer = timers.after(TICK_MS, this.#tick)
     if (view !== undefined && view !== this.#view) this.#observe(view, clock.monotonic())
     if (!this.#hasOutage) return
-    for (const one of this.#transactions.keys()) if (this.mustGiveWay(one)) one.abandon()
+    const delaying = this.#transactions.keys().filter((one) => this.delayedPlaces(one).length > 0)
+    // The writes behind these must not time out first.
+    if (delaying.length > 0) window.onProgress()
+    for (const one of delaying) if (this.mustGiveWay(one)) one.abandon()
   }
 
   #observe(view: ClusterView, now: number): void {

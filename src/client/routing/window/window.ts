@@ -143,6 +143,11 @@ export class Window {
     lane.advance(now)
   }
 
+  /** The cluster answers, although the running calls get no replies from some partitions. */
+  onProgress(): void {
+    this.#silentMs = 0
+  }
+
   /** A refusal that concerns one partition or one user says nothing about the room for others. */
   onRefusal(call: Call, isNodeOverloaded: boolean): void {
     this.#isRefused = true
