@@ -670,6 +670,18 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M7811',
+    description: 'a transaction runs in another anchor than its claim has named',
+    detectedBy: 'test/simulation/requests/anchored-claims.slow.test.ts',
+    edits: [
+      {
+        file: 'src/client/operations/transactions/transaction.ts',
+        from: '{ ...work, idempotent, anchor: this.#anchor }',
+        to: '{ ...work, idempotent, anchor: this.#anchor ?? 1 }'
+      }
+    ]
+  },
+  {
     id: 'M7943',
     description: 'a command ignores its idempotency key',
     detectedBy: 'test/simulation/requests/repeats-after-crash.slow.test.ts',

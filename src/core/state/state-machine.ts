@@ -576,7 +576,7 @@ export class StateMachine {
     switch (operation.type) {
       case 'claim':
         if (this.#system) return NOT_A_PARTITION
-        return this.#idempotencyKeys.claim(operation.idempotency, context.time)
+        return this.#idempotencyKeys.claim(operation.idempotency, context.time, operation.anchor)
       case 'once': {
         const run = (): KeyResult => this.#keys.apply(operation.operation, context)
         const apply = () => this.#idempotencyKeys.runOnce(operation.idempotency, context.time, run)

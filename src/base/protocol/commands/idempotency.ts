@@ -4,6 +4,8 @@ import { struct } from '../encoding/struct.ts'
 import { IDEMPOTENCY_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX } from '../limits.ts'
 
 export const DIGEST_BYTES = 32
+/** The cluster version from which a claim may name an anchor. */
+export const ANCHORED_CLAIMS_SINCE = 8
 
 /**
  * Identifies a request by its idempotency key. Sessions deduplicate the retries of one sender;
@@ -19,7 +21,7 @@ export const IDEMPOTENT_REQUEST = struct({
   notAfter: varint
 })
 
-/** Sent with a transaction to the partition of its idempotency key. */
+/** Sent with a transaction to its anchor: the key's partition, unless its claim names another. */
 export type IdempotentTransaction = ValueOf<typeof IDEMPOTENT_TRANSACTION>
 export const IDEMPOTENT_TRANSACTION = struct({
   idempotency: IDEMPOTENT_REQUEST,

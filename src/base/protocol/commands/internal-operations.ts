@@ -8,6 +8,7 @@ import { RETIRED_STEP_CODECS } from '../commit/retired-steps.ts'
 import { ROUND_STEP_CODECS } from '../commit/round-steps.ts'
 import { COMMIT_STEP_CODECS } from '../commit/transaction.ts'
 import { bytes, list, varint } from '../encoding/layout.ts'
+import { ifTag } from '../encoding/struct.ts'
 import { type UnionOf, variant } from '../encoding/union.ts'
 import { HISTORY_CODECS } from '../history/operation.ts'
 import { HEX_ID } from '../ids.ts'
@@ -36,8 +37,11 @@ export const INTERNAL_CODECS = {
   tick: variant(4),
   /** System group only: admits a node, or changes its addresses. Body: an encoded NodeRecord. */
   'register-node': variant(5, { node: bytes(64 * 1024) }),
-  /** Reserves an idempotency key for a request, in the partition that the key hashes to. */
-  claim: variant(7, { idempotency: IDEMPOTENT_REQUEST }),
+  /**
+   * Reserves an idempotency key for a request, in the partition that the key hashes to. The first
+   * claim may name an `anchor`, which then stores the result of the request's transaction.
+   */
+  claim: variant(7, { idempotency: IDEMPOTENT_REQUEST, anchor: ifTag(35, varint) }),
   /** Runs `operation` and stores its result, or returns the result that is already stored. */
   once: variant(8, { idempotency: IDEMPOTENT_REQUEST, operation: DATA_CODEC }),
   /** Proposed by the leader to delete expired keys. It is idempotent and needs no session. */

@@ -289,7 +289,9 @@ const TRANSACTION_RESULTS = {
     /** In any order. */
     votes: VOTES,
     responseData: bytes(TRANSACTION_BYTES_MAX)
-  })
+  }),
+  /** Returned to a claim: only the partition `anchor` may run the request, and has its result. */
+  anchored: variant(28, { anchor: varint })
 }
 
 /** The result of a command. The session stores the result until the client acknowledges it. */
@@ -314,6 +316,6 @@ export type StoredTransactionResult = Extract<Result, { type: 'known' }>
 /** What is stored under an idempotency key. */
 export const STORED_RESULT = union(
   'type',
-  { ...KEY_RESULTS, known: TRANSACTION_RESULTS.known },
+  { ...KEY_RESULTS, known: TRANSACTION_RESULTS.known, anchored: TRANSACTION_RESULTS.anchored },
   unknownResult
 )

@@ -5,6 +5,7 @@ import {
   type Operation,
   operationTypeOf
 } from '../commands/command.ts'
+import { ANCHORED_CLAIMS_SINCE } from '../commands/idempotency.ts'
 import { WRITE_BATCHES_SINCE } from '../commands/write-batch.ts'
 import { settingsSince } from '../settings/table.ts'
 import { PROTOCOL_VERSION } from './handshake.ts'
@@ -33,6 +34,7 @@ export const frameSince = (kind: number): number => NEW_FRAMES[kind] ?? ANY_VERS
 export function commandSince({ operation }: Command): number {
   if (operation.type === 'change-cluster' && operation.change.type === 'set')
     return settingsSince(operation.change.settings)
+  if (operation.type === 'claim' && operation.anchor !== undefined) return ANCHORED_CLAIMS_SINCE
   return NEW_OPERATIONS[operation.type] ?? ANY_VERSION
 }
 

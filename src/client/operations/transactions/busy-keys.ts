@@ -1,5 +1,10 @@
 import { compareBytes } from '../../../base/protocol/bytes.ts'
+import { logOf, placementOf } from '../../../base/protocol/cluster/log-placement.ts'
+import { ANCHORED_CLAIMS_SINCE } from '../../../base/protocol/commands/idempotency.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/keys/operation.ts'
+import { groupOf } from '../../routing/calls/transaction-plan.ts'
+import type { CallContext } from '../call-context.ts'
 import type { KeyTable } from '../order/key-table.ts'
 import { nameOfKey } from './transaction-steps.ts'
 
@@ -37,6 +42,25 @@ export function busiestKeyOf(
   for (const { key } of counters.length > 0 ? counters : near)
     if (busiest === undefined || compareBytes(key, busiest) < 0) busiest = key
   return busiest
+}
+
+/**
+ * The anchor that a transaction's claim should name, if it has a busy key outside the log of its
+ * idempotency key. Any partition of the busy key's log will do, so they share the stored results.
+ */
+export function anchorToClaim(
+  { keys, map }: CallContext,
+  idempotencyKey: Uint8Array,
+  writes: readonly DataOperation[]
+): GroupId | undefined {
+  if (map === undefined || map.clusterVersion < ANCHORED_CLAIMS_SINCE) return undefined
+  const busyKey = busiestKeyOf(keys, writes)
+  if (busyKey === undefined || scoreOf(keys, busyKey) < CONFLICT_WEIGHT) return undefined
+  const { partitions } = map.settings
+  const busy = placementOf(map, groupOf(busyKey, partitions))
+  const groups = map.placements.flatMap((it) => (busy && logOf(it) === logOf(busy) ? it.group : []))
+  const own = groupOf(idempotencyKey, partitions)
+  return groups.includes(own) ? undefined : groups[own % groups.length]
 }
 
 const scoreOf = (keys: KeyTable, key: Uint8Array): number => keys.find(nameOfKey(key))?.score ?? 0

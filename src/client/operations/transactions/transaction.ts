@@ -13,6 +13,7 @@ import type {
 } from '../../../base/protocol/commands/result.ts'
 import type { Check, TransactionRef, Work } from '../../../base/protocol/commit/transaction.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { type DataOperation, valueBytesOf, WRITES } from '../../../base/protocol/keys/operation.ts'
 import { outOfBounds } from '../../../base/protocol/keys/out-of-bounds.ts'
 import {
@@ -30,6 +31,7 @@ import type {
   Transacted
 } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
+import { anchorToClaim } from './busy-keys.ts'
 import {
   groupsOf,
   hasSameRevisions,
@@ -118,6 +120,8 @@ class TransactionRunner {
   readonly #writes: readonly DataOperation[]
   /** True once the idempotency key has been claimed and no stored result was found for it. */
   #isClaimed = false
+  /** The group that has the result, if a claim has named another than that of the key. */
+  #anchor: GroupId | undefined
   /** True once a fenced write is known to have lost its lock. */
   #isFenced = false
 
@@ -131,7 +135,10 @@ class TransactionRunner {
 
   *run(): Coroutine<TransactionOutcome> {
     const loop = this.#loop
-    const { if: checks, steps, isFencedWrite } = this.#request
+    const { if: checks, steps, isFencedWrite, idempotency } = this.#request
+    const anchor = idempotency && anchorToClaim(loop.context, idempotency.key, writesOf(steps))
+    const known = idempotency && anchor ? yield* this.#claim(idempotency, anchor) : undefined
+    if (known !== undefined) return known
     const writtenKeys = this.#writes.map(({ key }) => key)
     const modes = sharedModes([...this.#keys, ...writtenKeys])
     // The first attempt queues only if another transaction of this client needs a key exclusively.
@@ -143,6 +150,9 @@ class TransactionRunner {
       let ending = isBlind
         ? yield* this.#commit({ failed: [], steps, reads: NO_READS }, checks)
         : yield* this.#readAndCommit()
+      // An earlier request with the same idempotency key may have named another anchor.
+      if (idempotency && 'why' in ending && ending.why === 'ended' && this.#anchor === undefined)
+        ending = (yield* this.#claim(idempotency)) ?? ending
       if ('ok' in ending) return ending
       const rejection = rejectionOf(ending.why)
       // These abort reasons may mean that a condition failed. That includes rejections, because
@@ -170,7 +180,7 @@ class TransactionRunner {
     const { idempotency, isFencedWrite } = this.#request
     const held = new Set<Check>()
     let ending: Ending | undefined
-    if (idempotency !== undefined && !this.#isClaimed) ending = yield* this.#claim(idempotency)
+    while (idempotency && !this.#isClaimed && !ending) ending = yield* this.#claim(idempotency)
     // A lock that was lost before the reads is also lost at their time. A fenced write relies on
     // the converse instead; see `#decide`.
     if (!isFencedWrite) ending ??= yield* this.#checkLocks(held)
@@ -187,15 +197,22 @@ class TransactionRunner {
 
   /**
    * Claims the idempotency key, or replays its stored result. This precedes the reads, so that a
-   * retry succeeds even if the transaction's keys are unavailable.
+   * retry succeeds even if the transaction's keys are unavailable. If the key has an anchor, the
+   * first call only learns that. A new key gets `anchor`.
    */
-  *#claim(idempotency: IdempotentRequest): Coroutine<TransactionOutcome | undefined> {
-    const operation = { type: 'claim', idempotency } as const
-    const outcome = yield* this.#loop.call({ kind: 'claim', operation })
+  *#claim(
+    idempotency: IdempotentRequest,
+    anchor?: GroupId
+  ): Coroutine<TransactionOutcome | undefined> {
+    const operation = { type: 'claim', idempotency, ...(anchor && { anchor }) } as const
+    const outcome = yield* this.#loop.call({ kind: 'claim', operation, group: this.#anchor })
+    // That node has not learnt of the upgrade yet.
+    if (anchor && !outcome.ok && outcome.failure.code === 'too_few_nodes') return undefined
     if (!outcome.ok) return this.#failed(asUnstored(outcome.failure))
     if (outcome.kind === 'stored') return replayOutcome(this.#request, outcome)
     if (outcome.result.type === 'not-run') return this.#failed(notRunFailure(outcome.result.why))
-    this.#isClaimed = true
+    if (this.#anchor === undefined && outcome.anchor !== undefined) this.#anchor = outcome.anchor
+    else this.#isClaimed = true
     return undefined
   }
 
@@ -307,7 +324,7 @@ class TransactionRunner {
     const idempotent = idempotencyOf(idempotency, branch.steps, branch)
     const tooLarge = checkIdempotentSize(work, idempotent)
     if (tooLarge !== undefined) return { ok: false, failure: tooLarge }
-    return yield* this.#loop.transact({ ...work, idempotent })
+    return yield* this.#loop.transact({ ...work, idempotent, anchor: this.#anchor })
   }
 
   /** Passes a commit on, and turns every other outcome into the ending of the attempt. */

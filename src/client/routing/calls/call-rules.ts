@@ -22,7 +22,7 @@ export const COMMAND = {
   request: 'mutate',
   load: 'mutate',
   hedgeMs: HEDGE_MS,
-  target: (call: { readonly operation: Operation; readonly group?: GroupId }) =>
+  target: (call: { readonly operation: Operation; readonly group?: GroupId | undefined }) =>
     call.group ?? keyOf(call.operation) ?? SYSTEM_GROUP,
   encode: () => undefined
 } as const

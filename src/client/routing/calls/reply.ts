@@ -34,7 +34,8 @@ export function readMutation(
   { group }: GroupRoute
 ): CallOutcome<'mutate'> {
   const result = STORED_RESULT.decode(body)
-  if (result.type === 'known') throw new Malformed('a write got the result of a transaction')
+  if (result.type === 'known' || result.type === 'anchored')
+    throw new Malformed('a write got the result of a transaction')
   return { ok: true, kind: 'mutate', result, group, applied }
 }
 
@@ -61,6 +62,15 @@ export function readClaim(
   partitions: number
 ): CallOutcome<'claim'> {
   const result = STORED_RESULT.decode(body)
+  if (result.type === 'anchored')
+    return {
+      ok: true,
+      kind: 'mutate',
+      result: { type: 'done' },
+      anchor: result.anchor,
+      group,
+      applied
+    }
   return result.type === 'known'
     ? { ok: true, kind: 'stored', result, group, applied, partitions }
     : { ok: true, kind: 'mutate', result, group, applied }

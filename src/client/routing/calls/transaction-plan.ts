@@ -28,11 +28,15 @@ interface PartBuilder {
 }
 
 /**
- * Splits checks and writes by group. The coordinating group is that of `anchorKey`, even if its
- * part is empty. Without `anchorKey` it is the lowest group, and there must be at least one check
+ * Splits checks and writes by group. The coordinating group is `at`, or that of this key, even if its
+ * part is empty. Without `at` it is the lowest group, and there must be at least one check
  * or write.
  */
-export function planOf({ checks, writes }: Work, partitions: number, anchorKey?: Uint8Array): Plan {
+export function planOf(
+  { checks, writes }: Work,
+  partitions: number,
+  at?: GroupId | Uint8Array
+): Plan {
   const byGroup = new Map<GroupId, PartBuilder>()
   const partOf = (group: GroupId): PartBuilder => {
     const existing = byGroup.get(group)
@@ -49,7 +53,7 @@ export function planOf({ checks, writes }: Work, partitions: number, anchorKey?:
     part.writes.push(write)
     part.writeIndexes.push(index)
   }
-  const anchor = anchorKey === undefined ? undefined : groupOf(anchorKey, partitions)
+  const anchor = typeof at === 'object' ? groupOf(at, partitions) : at
   if (anchor !== undefined) partOf(anchor)
   return [...byGroup]
     .sort(([a], [b]) => Number(b === anchor) - Number(a === anchor) || a - b)

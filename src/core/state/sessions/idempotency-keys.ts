@@ -23,6 +23,7 @@ import {
 import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
 import { orElse, struct, trailing } from '../../../base/protocol/encoding/struct.ts'
 import { versioned } from '../../../base/protocol/encoding/union.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { hashItem, type MultisetHash } from '../rows/multiset-hash.ts'
 import {
   IDEMPOTENCY_PREFIX,
@@ -94,6 +95,10 @@ const EVICTIONS_PER_REQUEST = 2
 /** Only the bytes of a record beyond this size count towards `idempotencyBytesMax`. */
 const RECORD_BASE_BYTES = 256
 const DONE: KeyResult = { type: 'done' }
+/** Makes the sender claim the key, and so learn its anchor. */
+const WRONG_ANCHOR = { type: 'aborted', why: 'ended' } as const
+
+type ClaimAnswer = Extract<Result, { type: 'known' | 'anchored' }>
 
 export type IdempotencyId = Pick<IdempotentRequest, 'key' | 'digest'>
 
@@ -112,6 +117,7 @@ export const NO_BOUNDS: QueueBounds = { first: 0, next: 0, bytes: 0 }
  * Stores the request digest and result of each idempotency key, as replicated state. A request
  * first claims its key in the key's own partition, so that no different request can use the key
  * elsewhere. It then runs and stores its result in one command, so a crash cannot separate the two.
+ * A transaction runs in the key's own partition, or only in the anchor that the first claim names.
  *
  * A request runs only if its key has no result, and only until notAfter. The result is then stored
  * until notAfter + retentionMs. A second run would need a still later notAfter, that is, a request
@@ -157,12 +163,10 @@ export class IdempotencyKeys {
     return this.#find(key, time) !== undefined
   }
 
-  /** Whether a claim would not let the request run, because the key is used up. */
+  /** Whether a claim would not let the request run, because the key is used up or anchored. */
   hasAnswer({ key, digest }: IdempotencyId, time: number): boolean {
     const known = this.#find(key, time)
-    return (
-      known !== undefined && (known.result?.type === 'known' || !equalBytes(known.digest, digest))
-    )
+    return known !== undefined && (answersClaim(known.result) || !equalBytes(known.digest, digest))
   }
 
   hasExpired(time: number): boolean {
@@ -177,17 +181,18 @@ export class IdempotencyKeys {
   }
 
   /**
-   * Reserves the idempotency key for `request`. If the same request has already committed, returns
-   * the stored result.
+   * Reserves the idempotency key for `request`. If the same request has already committed or has an
+   * anchor, returns that. `anchor` counts only if the key is new.
    */
-  claim(request: IdempotentRequest, time: number): KeyResult | StoredTransactionResult {
+  claim(request: IdempotentRequest, time: number, anchor?: GroupId): KeyResult | ClaimAnswer {
     this.evict(time, EVICTIONS_PER_REQUEST)
     const known = this.#find(request.key, time)
     if (known === undefined) {
       const why = this.#rejectionReason(request, time)
       if (why !== undefined) return { type: 'not-run', why }
-      this.#store(request, undefined)
-      return DONE
+      const result = anchor === undefined ? undefined : ({ type: 'anchored', anchor } as const)
+      this.#store(request, result)
+      return result ?? DONE
     }
     if (!equalBytes(known.digest, request.digest)) {
       probe('state: an idempotency key is claimed by another request')
@@ -197,7 +202,7 @@ export class IdempotencyKeys {
     // Extend the claim to cover this retry, which can run in another partition until its
     // `notAfter`.
     this.#extend(request, known)
-    if (known.result?.type !== 'known') return DONE
+    if (!answersClaim(known.result)) return DONE
     probe('state: a retried transaction gets its stored result')
     return known.result
   }
@@ -209,8 +214,9 @@ export class IdempotencyKeys {
   claimForTransaction(
     { idempotency: request, responseData }: IdempotentTransaction,
     time: number
-  ): KeyResult | StoredTransactionResult | undefined {
+  ): KeyResult | StoredTransactionResult | typeof WRONG_ANCHOR | undefined {
     const claimed = this.claim(request, time)
+    if (claimed.type === 'anchored') return WRONG_ANCHOR
     if (claimed.type !== 'done') return claimed
     if (time > request.notAfter) return { type: 'not-run', why: 'late' }
     if (this.#bytes + responseData.length <= this.#limits.idempotencyBytesMax) return undefined
@@ -375,6 +381,9 @@ export class IdempotencyKeys {
     this.#writeBounds()
   }
 }
+
+const answersClaim = (result?: Result): result is ClaimAnswer =>
+  result?.type === 'known' || result?.type === 'anchored'
 
 function excessBytes(record: Uint8Array | undefined): number {
   return Math.max(0, (record?.length ?? 0) - RECORD_BASE_BYTES)

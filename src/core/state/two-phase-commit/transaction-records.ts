@@ -4,11 +4,7 @@ import {
   DIGEST_BYTES,
   type IdempotentTransaction
 } from '../../../base/protocol/commands/idempotency.ts'
-import type {
-  KeyResult,
-  StoredTransactionResult,
-  Vote
-} from '../../../base/protocol/commands/result.ts'
+import type { Result, Vote } from '../../../base/protocol/commands/result.ts'
 import { roundOf } from '../../../base/protocol/commit/round.ts'
 import type { TransactionId } from '../../../base/protocol/commit/transaction.ts'
 import { list, type ValueOf, varint } from '../../../base/protocol/encoding/layout.ts'
@@ -147,10 +143,7 @@ export class IdempotentTransactions {
    * Returns undefined if the transaction may run. Otherwise returns either the result for the
    * client, or the id of an earlier attempt that is still pending.
    */
-  claim(
-    idempotent: IdempotentTransaction,
-    time: number
-  ): KeyResult | StoredTransactionResult | TransactionId | undefined {
+  claim(idempotent: IdempotentTransaction, time: number): Result | TransactionId | undefined {
     const claimResult = this.#idempotencyKeys.claimForTransaction(idempotent, time)
     if (claimResult !== undefined) return claimResult
     const other = this.#pending.get(keyText(idempotent.idempotency.key))

@@ -336,8 +336,11 @@ export class FakeBackend implements Backend {
 
   #change(operation: Operation): KeyResult | StoredTransactionResult {
     if (operation.type === 'change-cluster') return this.#changeCluster(operation.change)
-    if (operation.type === 'claim')
-      return this.#idempotencyKeys.claim(operation.idempotency, this.now)
+    if (operation.type === 'claim') {
+      const result = this.#idempotencyKeys.claim(operation.idempotency, this.now)
+      assert(result.type !== 'anchored', 'no claim of this backend names an anchor')
+      return result
+    }
     if (operation.type === 'once') {
       const run = (): KeyResult => asKeyResult(this.#change(operation.operation))
       return this.#idempotencyKeys.runOnce(operation.idempotency, this.now, run) as KeyResult

@@ -85,6 +85,7 @@ const result: fc.Arbitrary<Result> = fc.oneof(
 const operation = fc.oneof(
   data,
   shape('claim', { idempotency }),
+  shape('claim', { idempotency, anchor: count }),
   shape('once', { idempotency, operation: data }),
   shape('tick', {}),
   shape('close-session', {}),

@@ -105,6 +105,28 @@ describe('one-phase commit', () => {
     expect(fixture.text('n')).toBe('1')
   })
 
+  test('the first claim decides where the transaction runs', () => {
+    const fixture = new PartitionFixture()
+    const { idempotency } = idempotent(fixture).idempotent
+    const anchored = { type: 'anchored', anchor: 2 }
+    expect(fixture.result(1, { type: 'claim', idempotency, anchor: 2 })).toEqual(anchored)
+    fixture.restart()
+    expect(fixture.result(2, { type: 'claim', idempotency, anchor: 3 })).toEqual(anchored)
+    expect(fixture.result(3, { type: 'claim', idempotency })).toEqual(anchored)
+    expect(fixture.result(4, transact(fixture, workOf([add('n')])))).toEqual(aborted('ended'))
+    expect(fixture.text('n')).toBeUndefined()
+  })
+
+  test('a key that was used without an anchor gets none', () => {
+    const fixture = new PartitionFixture()
+    const { idempotency } = idempotent(fixture).idempotent
+    const claim = { type: 'claim', idempotency, anchor: 2 } as const
+    fixture.run(1, { type: 'claim', idempotency })
+    expect(fixture.result(2, claim)).toEqual({ type: 'done' })
+    fixture.run(3, transact(fixture, workOf([add('n')])))
+    expect(fixture.result(4, claim)).toMatchObject({ type: 'known' })
+  })
+
   test('a retry runs if the first attempt was aborted', () => {
     const fixture = new PartitionFixture()
     fixture.run(1, { ...put('n', 'text') })
