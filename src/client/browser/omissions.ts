@@ -16,6 +16,8 @@ export const encodedByName = settingsSince
 export const openSnapshot = (): Promise<never> =>
   Promise.reject(invalid('the browser build has no snapshots; use getMany() or transaction()'))
 
+export const TRACKS_CALLBACKS = false
+
 export class CallbackContext {
   readonly run = <A, R>(start: (argument: A) => R, argument: A): R => start(argument)
   readonly stopObserving = (): void => {}

@@ -19,6 +19,9 @@ interface Surroundings {
   readonly left: readonly CallbackContext[]
 }
 
+/** Whether a call can be traced to the callback that has made it. */
+export const TRACKS_CALLBACKS: boolean = true
+
 const STORAGE = Symbol.for(`keymesh.callbacks.${RELEASE}`)
 /** It is kept on `process`, so that the layers of all copies of the package see the same one. */
 const storage: AsyncLocalStorage<Surroundings> =

@@ -1,8 +1,10 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { queryObjects } from 'node:v8'
 import { expect, test } from 'vitest'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { BATCH_WRITES_MAX } from '../../../src/base/protocol/limits.ts'
 import type { KeyMesh, Lock } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
 import {
   errorOf,
   keyIn,
@@ -187,18 +189,27 @@ test('a write that waits obeys its own timeout and signal, and delays no other k
   })
 })
 
-test.each([
-  ['put', (kv: KeyMesh) => kv.put('audit', 1)],
-  ['batch', (kv: KeyMesh) => kv.batch([{ put: 'audit', value: 1 }])]
-])('a %s in a callback does not wait for a batch that waits for the callback', async (_, write) => {
+const AUDITS = [
+  { name: 'put', write: (kv: KeyMesh) => kv.put('audit', 1) },
+  { name: 'batch', write: (kv: KeyMesh) => kv.batch([{ put: 'audit', value: 1 }]) }
+].flatMap((audit) => ['Node.js', 'a browser'].map((place) => ({ ...audit, place })))
+
+test.each(AUDITS)('a $name in a callback and a batch do not deadlock in $place', async (audit) => {
   await runProgram('audit', ONE_LOG, async ({ clients: [kv], runtime }) => {
+    const { write, place } = audit
+    const isBrowser = place === 'a browser'
+    const { context } = internalsOf(kv, 'the test')
+    if (isBrowser) Object.assign(context, { untrackedCallbacks: new Set() })
+    const outside: <R>(run: () => R) => R = isBrowser
+      ? AsyncLocalStorage.snapshot()
+      : kv.outsideTransaction.bind(kv)
     const start = runtime.now()
     const calls: Promise<unknown>[] = []
     for (let i = 0; i < 20; i++) {
       const transaction = kv.transaction(async (tx) => {
         const count = (await tx.get<number>('count')) ?? 0
         await runtime.sleep(5)
-        await kv.outsideTransaction<Promise<unknown>>(() => write(kv))
+        await outside((): Promise<unknown> => write(kv))
         tx.put('count', count + 1)
       })
       calls.push(transaction, kv.batch([{ increment: 'count' }, { put: 'audit', value: 0 }]))

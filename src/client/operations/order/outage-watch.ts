@@ -35,6 +35,10 @@ export class OutageWatch {
     this.#context = context
   }
 
+  get hasTransactions(): boolean {
+    return this.#transactions.size > 0
+  }
+
   add(transaction: Watched): void {
     this.#transactions.set(transaction, undefined)
     this.#stopTimer ??= this.#context.timers.after(TICK_MS, this.#tick)
