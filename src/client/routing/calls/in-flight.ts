@@ -110,8 +110,9 @@ export class InFlightRequests {
     if (owner.type === 'fetch') return
     const share = this.#shareOf(owner, node)
     if (share === undefined) return
-    // The steps of its commit take room at the nodes too.
-    const weight = weightOf(owner.cost) + (owner.operation.kind === 'transact' ? 1 : 0)
+    // The steps of a commit, and the polls and renewals of a lock, take room at the nodes too.
+    const { kind } = owner.operation
+    const weight = weightOf(owner.cost) + (kind === 'transact' || kind === 'mutate-lock' ? 1 : 0)
     share.weight += sign * weight
     share.room.weight += sign * weight
   }
