@@ -8,6 +8,9 @@ type Resume<T> = (result: T) => void
  * Sequential code that waits for callbacks, with `yield*` in the place of `await`. It resumes
  * within the callback, so the simulator controls its order, and its exceptions reach the caller of
  * that callback. Neither holds for a promise.
+ *
+ * On a hot path, do not declare a generator inside a function: V8 gives each such closure its own
+ * prototype and hidden class.
  */
 export type Coroutine<T = void> = Generator<Start<unknown>, T, unknown>
 
@@ -122,16 +125,17 @@ export function runCoroutine(coroutine: Coroutine, isDropped?: () => boolean): v
 }
 
 /**
- * Runs a coroutine for each item, in order and at most `runningMax` at a time. The first that
- * returns a value decides the result, and the others are cancelled, as in Go's errgroup. Items may
- * be appended meanwhile.
+ * Runs a coroutine for each item, in order and at most `runningMax` at a time, and passes each
+ * result to `judge`. Its first verdict is returned, and the other coroutines are cancelled, as in
+ * Go's errgroup. Items may be appended meanwhile.
  */
-export function* inParallel<Item, Verdict>(
+export function* inParallel<Item, Result, Verdict>(
   items: readonly Item[],
   runningMax: number,
-  run: (item: Item, index: number) => Coroutine<Verdict | undefined>
+  run: (item: Item) => Coroutine<Result>,
+  judge: (result: Result, index: number) => Verdict | undefined
 ): Coroutine<Verdict | undefined> {
-  const running = new Set<Task<Verdict | undefined>>()
+  const running = new Set<Task<Result>>()
   let verdict: Verdict | undefined
   let wake = ignore
   const awaitOne: Start<void> = (done) => {
@@ -141,9 +145,10 @@ export function* inParallel<Item, Verdict>(
     for (let next = 0; verdict === undefined && (next < items.length || running.size > 0);) {
       if (next === items.length || running.size >= runningMax) yield awaitOne
       else {
-        const task = new Task(run(items[next] as Item, next++), (result) => {
+        const index = next++
+        const task = new Task(run(items[index] as Item), (result) => {
           running.delete(task)
-          verdict ??= result
+          verdict ??= judge(result, index)
           wake()
         })
         running.add(task)

@@ -20,8 +20,10 @@ export function* callAll<Kind extends CallKind>(
   timeoutMs: number
 ): Coroutine<AllOutcome<Kind>> {
   const outcomes: CallOutcome[] = []
-  yield* inParallel(operations, Infinity, function* (operation, i) {
-    outcomes[i] = yield* request<Kind>(context, operation, { timeoutMs, queues: true })
+  const options = { timeoutMs, queues: true }
+  const send = (operation: CallOf<Kind>) => request<Kind>(context, operation, options)
+  yield* inParallel(operations, Infinity, send, (outcome, i) => {
+    outcomes[i] = outcome
   })
   const failed = outcomes.find((outcome) => !outcome.ok)
   return failed ?? { ok: true, results: outcomes as CallResults[Kind][] }

@@ -239,19 +239,19 @@ export function* readAll(
   loop: TransactionRetries,
   { keys, consistency, isReread }: ReadQuery
 ): Coroutine<ReadAllOutcome> {
-  yield* loop.beforeRead(keys)
+  if (loop.isPessimistic) yield* loop.lockForReading(keys)
   const scale = Math.max(1, loop.leaderRoundTripMs / PESSIMISTIC_ROUND_MS)
   const inFlightMax =
     isReread || loop.isPessimistic ? REREADS_IN_FLIGHT_MAX * scale : READS_IN_FLIGHT_MAX
   const keysRead: ReadKey[] = []
   let completed = 0
   let bytes = 0
-  const failed = yield* inParallel(keys, inFlightMax, function* (key, index) {
-    const outcome = yield* loop.call({ kind: 'get', key, consistency, holder: loop.holder })
+  const get = (key: Uint8Array) => loop.call({ kind: 'get', key, consistency, holder: loop.holder })
+  const failed = yield* inParallel(keys, inFlightMax, get, (outcome, index) => {
     if (!outcome.ok) return outcome.failure
     const { record, group, applied, absentSince } = outcome
     const absence = absentSince === undefined ? {} : { absentSince }
-    keysRead[index] = { key, record, group, applied, ...absence }
+    keysRead[index] = { key: keys[index] as Uint8Array, record, group, applied, ...absence }
     bytes += record?.value.length ?? 0
     if (bytes > TRANSACTION_BYTES_MAX) return tooManyBytes(bytes)
     const expectedBytes = Math.min((bytes / ++completed) * keys.length, TRANSACTION_BYTES_MAX)

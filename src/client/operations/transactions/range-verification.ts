@@ -57,7 +57,8 @@ export function verifyRanges(
   const defer = (check: RangeCheck): void => void tasks.push(check)
   const verify = (task: Task): Verdict =>
     'set' in task ? verifyMerged(verification, task, defer) : verifyRange(verification, task)
-  spawn(inParallel(tasks, PAGES_IN_FLIGHT_MAX, verify), done)
+  const verdict = inParallel(tasks, PAGES_IN_FLIGHT_MAX, verify, (why) => why)
+  spawn(verdict, done)
 }
 
 function tasksOf({ mergeableGroups }: Verification, checks: readonly RangeCheck[]): Task[] {

@@ -457,8 +457,8 @@ function failedOutcome(why: Failure): TransactionOutcome {
  */
 function* observeGroups(loop: TransactionRetries, keys: readonly Uint8Array[]) {
   const groups: ObservedGroup[] = []
-  const reads = inParallel(keys, Infinity, function* (key) {
-    const outcome = yield* loop.call({ kind: 'get', key, consistency: 'strong' })
+  const get = (key: Uint8Array) => loop.call({ kind: 'get', key, consistency: 'strong' })
+  const reads = inParallel(keys, Infinity, get, (outcome) => {
     if (outcome.ok) groups.push({ group: outcome.group, applied: outcome.applied })
   })
   yield* within(loop.context.timers, OBSERVE_TIMEOUT_MS, reads)

@@ -93,11 +93,11 @@ function* fetchPositions(context: Context, query: PositionQuery): Coroutine<Posi
   const byGroup = new Map<GroupId, number>()
   const applied = new Map<GroupId, number>()
   const options = { timeoutMs: query.timeoutMs, queues: true }
-  const failed = yield* inParallel(query.groups, READS_IN_FLIGHT_MAX, function* (group) {
-    const outcome = yield* request(context, { kind: 'position', group }, options)
+  const read = (group: GroupId) => request(context, { kind: 'position', group }, options)
+  const failed = yield* inParallel(query.groups, READS_IN_FLIGHT_MAX, read, (outcome) => {
     if (!outcome.ok) return outcome
-    byGroup.set(group, outcome.position)
-    applied.set(group, outcome.applied)
+    byGroup.set(outcome.group, outcome.position)
+    applied.set(outcome.group, outcome.applied)
     return undefined
   })
   return failed ?? { ok: true, byGroup, applied }

@@ -52,7 +52,7 @@ test('waits that end synchronously need no stack', () => {
   }
   function* addAll(): Coroutine {
     for (let i = 0; i < 100_000; i++) yield* add()
-    yield* inParallel(Array.from({ length: 100_000 }), 2, add)
+    yield* inParallel(Array.from({ length: 100_000 }), 2, add, () => undefined)
   }
   runCoroutine(addAll())
   expect(sum).toBe(200_000)
@@ -117,7 +117,12 @@ test('a dropped coroutine runs no finally block', () => {
 
 test('parallel coroutines keep their limit, and the first verdict cancels the others', () => {
   const waits = new Waits()
-  const all = inParallel(['a', 'b', 'c', 'd'], 2, (name) => waits.wait(name))
+  const all = inParallel(
+    ['a', 'b', 'c', 'd'],
+    2,
+    (name) => waits.wait(name),
+    (verdict) => verdict
+  )
   spawn(all, waits.note)
   waits.end('b')
   waits.end('c', 'failed')
