@@ -217,7 +217,9 @@ export class CommitRounds {
   }
 
   #isMixed(members: readonly Queued[]): boolean {
-    return members.length > 1 && this.#slowLogs.size === 0
+    // Only clients of 0.6.0 name predecessors. In separate rounds, most would be overtaken.
+    const isBusy = members.length > 1 || members[0]?.command.predecessors !== undefined
+    return isBusy && this.#slowLogs.size === 0
   }
 
   #start(queue: RoundQueue, chains: readonly (readonly Queued[])[]): void {
