@@ -1,3 +1,4 @@
+import type { Call } from '../calls/call.ts'
 import { weightOf } from '../calls/cost.ts'
 import { reserveMsOf, type WaitingCall } from './waiting-call.ts'
 import { WindowSize } from './window-size.ts'
@@ -8,6 +9,10 @@ const LONG_WAIT_MS = 4_000
 const OLDEST_EVERY = 4
 /** A generation lasts this many rounds, unless replies are prompt. */
 const GENERATION_ROUNDS = 5
+/** If a call is still refused after this share of its timeout, no other starts before its retry. */
+const REFUSED_SHARE_MAX = 1 / 4
+/** The longest back-off of a call. */
+const PAUSE_MS = 500
 
 /**
  * The running and the queued calls of one class of cost.
@@ -26,6 +31,7 @@ export class Lane {
   /** The highest sum of both in this round. */
   #usedMax = 0
   #needsProbe = false
+  #pausedUntil: number | undefined
   #turns = 0
   #oldest: WaitingCall | undefined
   #newest: WaitingCall | undefined
@@ -35,18 +41,27 @@ export class Lane {
   }
 
   get hasRoom(): boolean {
-    return this.#current + this.#previous < this.size.value
+    return this.#pausedUntil === undefined && this.#current + this.#previous < this.size.value
   }
 
   get hasQueue(): boolean {
     return this.#oldest !== undefined
   }
 
+  /** Otherwise newer calls could take the node's room before each retry of a refused one. */
+  onRefusal(call: Call, now: number): void {
+    const { queues, timeoutMs } = call.options
+    this.size.onRefusal(call)
+    if (queues && now - call.startedAt > REFUSED_SHARE_MAX * timeoutMs)
+      this.#pausedUntil = now + PAUSE_MS
+  }
+
   advance(now: number): void {
+    if (this.#pausedUntil !== undefined && now >= this.#pausedUntil) this.#pausedUntil = undefined
     const replies = this.size.endRound(now, this.#usedMax)
     if (replies === undefined) return
     this.#usedMax = this.#current + this.#previous
-    this.#needsProbe = replies === 'silent' && this.hasQueue
+    this.#needsProbe = replies === 'silent' && this.hasQueue && this.#pausedUntil === undefined
     if (replies !== 'prompt' && ++this.#rounds < GENERATION_ROUNDS) return
     this.#generation++
     this.#rounds = 0

@@ -151,7 +151,7 @@ export class Window {
   /** A refusal that concerns one partition or one user says nothing about the room for others. */
   onRefusal(call: Call, isNodeOverloaded: boolean): void {
     this.#isRefused = true
-    if (isNodeOverloaded) this.#laneOf(call).size.onRefusal(call)
+    if (isNodeOverloaded) this.#laneOf(call).onRefusal(call, this.clock.monotonic())
   }
 
   #laneOf({ cost }: { readonly cost: number }): Lane {

@@ -250,6 +250,18 @@ test('a call that does not queue fails at once if the window is full', () => {
   expect(model.codes).toEqual({ overloaded: 1 })
 })
 
+test('no call starts before the retry of one that a node keeps refusing', () => {
+  const model = new Model(10_000)
+  const startedAt = model.process.clock.monotonic()
+  const refused = { cost: KEY_COST, options: DEFAULT, startedAt } as Call
+  model.window.onRefusal(refused, true)
+  expect(model.probe().ms).toBeLessThan(5)
+  model.run(1_500)
+  model.window.onRefusal(refused, true)
+  expect(model.probe().ms).toBeGreaterThan(490)
+  expect(model.probe().ms).toBeLessThan(5)
+})
+
 test('a cancelled call is never started', () => {
   const model = new Model(10_000)
   model.burst(1_024)
