@@ -89,3 +89,18 @@ test('an aborted callback that waits never runs, and close waits for the others'
     expect(hasRun).toBe(false)
   })
 })
+
+test('a close that cannot wait for a whole burst leaves no outcome unknown', async () => {
+  await run('close', async ({ clients: [kv], cluster }) => {
+    await kv.put('warm', 0)
+    cluster.network.delay = () => 200
+    const ends = all(4 * MANY, (i) =>
+      kv.batch([{ put: `k${i}`, value: i }]).then(
+        () => 'ok',
+        ({ code }: KeyMeshError) => code
+      )
+    )
+    await kv.close()
+    expect(new Set(await ends)).toEqual(new Set(['ok', 'closed']))
+  })
+})

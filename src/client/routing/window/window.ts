@@ -124,11 +124,11 @@ export class Window {
     this.#fail(call, CANCELLED)
   }
 
-  /** Starts the queued calls if `hasTime`, and fails all others that wait. */
-  close(reason: Failure, hasTime: boolean): void {
+  /** Starts the queued calls for which `graceMs` is enough, and fails all others that wait. */
+  close(reason: Failure, graceMs: number): void {
     const take = () => this.#waiting.take(Number.POSITIVE_INFINITY)
     for (let call = take(); call !== undefined; call = take()) {
-      if (hasTime && call.state === 'queued') this.admit(call)
+      if (call.state === 'queued' && graceMs >= reserveMsOf(call)) this.admit(call)
       else this.#fail(call, reason)
     }
     this.#stopSweep?.()

@@ -292,7 +292,7 @@ test.each([
 ])('close starts the queued calls if there is time: %s', (hasTime, codes) => {
   const model = new Model(10_000)
   model.burst(2_000)
-  model.window.close(failure('closed', ''), hasTime)
+  model.window.close(failure('closed', ''), hasTime ? 5_000 : 1_000)
   model.run(1_000)
   expect(model.codes).toEqual(codes)
 })
