@@ -16,11 +16,12 @@ import type { BaseContext } from './base-context.ts'
 const SMALL_BYTES_MAX = LARGE_WRITE_BYTES - 512
 /** With less of its timeout left, a write would often end with an unknown outcome. */
 const REMAINING_SHARE_MIN = 1 / 4
-/** Writes whose timeouts differ by less than 2 % may share a batch, which gets the shortest. */
-const STEPS_PER_DOUBLING = 36
+/** Timeouts within this factor of each other count as one, the shortest. */
+const TIMEOUT_STEP = 1.02
 
 const CANCELLED = failure('unavailable', 'the call was cancelled')
 const IN_DOUBT = unknownOutcome(CANCELLED.message)
+const NO_REPLY = unknownOutcome('no reply arrived in time')
 const TOO_LATE = failure(
   'unavailable',
   `the write, or an earlier one of its key, was not accepted in time. ${CODES.unavailable.advice}`
@@ -49,6 +50,10 @@ class Run {
   /** Whether its latest write has got a result. */
   isAnswered = false
 
+  get lateFailure(): Failure {
+    return this.isAnswered ? NOT_ADMITTED : TOO_LATE
+  }
+
   get first(): Member | undefined {
     while (this.members[this.next]?.hasEnded) this.next++
     return this.members[this.next]
@@ -61,7 +66,8 @@ class Member {
   readonly run: Run
   batch: Batch | undefined
   stopTimer: Cancel | undefined
-  isCancelled = false
+  /** Set if it is cancelled or expires in a batch. It fails with this if the batch omits it. */
+  withdrawal: Failure | undefined
   hasEnded = false
 
   constructor(write: SingleWrite, run: Run) {
@@ -82,7 +88,7 @@ class Member {
   }
 
   expire(): void {
-    this.fail(this.run.isAnswered ? NOT_ADMITTED : TOO_LATE)
+    this.fail(this.run.lateFailure)
   }
 
   fail(failed: Failure): void {
@@ -94,7 +100,6 @@ class Member {
 interface Batch {
   readonly members: [Member, ...Member[]]
   bytes: number
-  timeoutMs: number
   cancel?: Cancel
 }
 
@@ -129,16 +134,16 @@ export class WriteBatches {
           if (member.batch === undefined) member.expire()
         })
       waitMsMax = Math.max(waitMsMax, lastsMs)
-      return () => this.#cancel(member)
+      return () => this.#withdraw(member, CANCELLED, IN_DOUBT)
     })
   }
 
   /** A batch that may have been applied goes on for its other writes. */
-  #cancel(member: Member): void {
-    if (member.batch === undefined) return member.fail(CANCELLED)
-    member.isCancelled = true
+  #withdraw(member: Member, notApplied: Failure, inDoubt: Failure): void {
+    if (member.batch === undefined) return member.fail(notApplied)
+    member.withdrawal = notApplied
     member.batch.cancel?.()
-    if (!member.hasEnded) this.#context.timers.soon(() => member.fail(IN_DOUBT))
+    if (!member.hasEnded) this.#context.timers.soon(() => member.fail(inDoubt))
   }
 
   #schedule(run: Run): void {
@@ -162,20 +167,25 @@ export class WriteBatches {
       const bytes = operationBytes(first.write.operation)
       if (hasBatches && !run.goesAlone && bytes <= SMALL_BYTES_MAX)
         this.#join(first, open, map, now)
-      else this.#send({ members: [first], bytes, timeoutMs: first.remainingMs(now) })
+      else this.#send({ members: [first], bytes }, now)
     }
-    for (const batch of open.values()) this.#send(batch)
+    for (const batch of open.values()) this.#send(batch, now)
   }
 
-  /** Adds `first` to an open batch, with as many of its successors as can go in the same one. */
-  #join({ run, write }: Member, open: Map<string, Batch>, map: ClusterMap, now: number): void {
+  /**
+   * Adds `first` to an open batch, with as many of its successors as fit. Their timeouts may differ,
+   * or a busy key would take a round trip for each timeout.
+   */
+  #join(first: Member, open: Map<string, Batch>, map: ClusterMap, now: number): void {
+    const { run, write } = first
+    const timeoutMs = first.remainingMs(now)
     run.group = groupOf(write.operation.key, map.settings.partitions)
     const placement = placementOf(map, run.group)
     const log = placement ? logOf(placement) : run.group
     let joined: Batch | undefined
     for (const member of run.members.slice(run.next, run.next + BATCH_WRITES_MAX)) {
+      if (isTooLate(member, now)) member.expire()
       if (member.hasEnded) continue
-      const timeoutMs = member.remainingMs(now)
       const bytes = operationBytes(member.write.operation)
       const name = batchNameOf(log, member.write.options, timeoutMs)
       const batch = open.get(name)
@@ -184,20 +194,32 @@ export class WriteBatches {
       if (fits) {
         batch.members.push(member)
         batch.bytes += bytes
-        batch.timeoutMs = Math.min(batch.timeoutMs, timeoutMs)
       } else {
-        open.set(name, { members: [member], bytes, timeoutMs })
-        if (batch !== undefined) this.#send(batch)
+        open.set(name, { members: [member], bytes })
+        if (batch !== undefined) this.#send(batch, now)
       }
       joined = open.get(name)
     }
   }
 
-  #send(batch: Batch): void {
-    const { members, timeoutMs } = batch
+  /** The request lasts as long as its most patient write, and the others are withdrawn in time. */
+  #send(batch: Batch, now: number): void {
+    const { members } = batch
     const [{ write, run, hasEnded }] = members
-    const done = (outcome: CallOutcome<'mutate' | 'write-batch'>) => this.#end(batch, outcome)
-    for (const member of members) member.batch = batch
+    const longestMs = members.reduce((ms, member) => Math.max(ms, member.remainingMs(now)), 0)
+    let timeoutMs = longestMs
+    const timers: Cancel[] = []
+    for (const member of members) {
+      member.batch = batch
+      const ms = member.remainingMs(now)
+      const expire = (): void => this.#withdraw(member, member.run.lateFailure, NO_REPLY)
+      if (ms * TIMEOUT_STEP >= longestMs) timeoutMs = Math.min(timeoutMs, ms)
+      else timers.push(this.#context.timers.after(ms, expire))
+    }
+    const done = (outcome: CallOutcome<'mutate' | 'write-batch'>): void => {
+      for (const stop of timers) stop()
+      this.#end(batch, outcome)
+    }
     if (members.length === 1 && !hasEnded) {
       const call = { kind: 'mutate', operation: write.operation } as const
       batch.cancel = this.#context.call(call, { ...write.options, timeoutMs }, done)
@@ -215,11 +237,11 @@ export class WriteBatches {
   }
 
   #end({ members }: Batch, outcome: CallOutcome<'mutate' | 'write-batch'>): void {
-    // If a cancellation has stopped the batch, its other writes go in the next one.
+    // If a withdrawal has stopped the batch, its other writes go in the next one.
     const isStopped =
       !outcome.ok &&
       outcome.failure.outcome === 'not_applied' &&
-      members.some(({ isCancelled }) => isCancelled)
+      members.some(({ withdrawal }) => withdrawal !== undefined)
     for (const [i, member] of members.entries()) {
       const { run } = member
       const own = outcome.ok && outcome.kind === 'write-batch' ? outcome.outcomes[i] : outcome
@@ -228,7 +250,7 @@ export class WriteBatches {
       run.isAnswered = own?.ok === true
       if (own?.ok) run.progressAt = undefined
       if (own !== undefined && !isStopped) member.end(own)
-      else if (member.isCancelled) member.fail(CANCELLED)
+      else if (member.withdrawal) member.fail(member.withdrawal)
       if (members[i + 1]?.run !== run && run.first !== undefined) this.#schedule(run)
     }
   }
@@ -243,6 +265,6 @@ const hasRoom = ({ members, bytes }: Batch, moreBytes: number): boolean =>
 /** Equal for the writes that may share a request. */
 function batchNameOf(log: GroupId, options: RequestOptions, timeoutMs: number): string {
   const { queues = false, principal = '', trace = '' } = options
-  const step = Math.round(STEPS_PER_DOUBLING * Math.log2(timeoutMs))
+  const step = Math.round(Math.log(timeoutMs) / Math.log(TIMEOUT_STEP))
   return `${log} ${step} ${queues} ${trace} ${principal}`
 }
