@@ -41,6 +41,7 @@ export class ReplicaCounts {
   leadershipsLost = 0
   readonly entryCommands = new Histogram(BATCH_SIZES)
   entriesApplied = 0
+  /** Each write of a batch counts. */
   commandsApplied = 0
   /** Counts an entry once for each partition that it concerns. */
   partitionEntriesApplied = 0

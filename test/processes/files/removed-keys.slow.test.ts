@@ -51,6 +51,6 @@ test('a user who is no admin still removes a key, and is told that it can return
   const { accessKeyId } = await node.addKey('--user app')
   const environment = { ...node.environment, KEYMESH_SEED: seeds, KEYMESH_TOKEN: token }
   const { code, stderr } = await runCommand(['s3', 'remove-key', accessKeyId], { environment })
-  expect({ code, stderr }).toEqual({ code: 0, stderr: expect.stringContaining('a restore can') })
+  expect({ code, stderr }).toEqual({ code: 1, stderr: expect.stringContaining('a restore can') })
   expect(await node.keymesh('s3 list-keys')).not.toContain(accessKeyId)
 })

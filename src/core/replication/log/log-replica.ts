@@ -582,7 +582,7 @@ export class LogReplica implements ReplicaLog {
       const wasReleased = this.states.release !== undefined
       const applied = this.states.apply(entry, this.#findLog)
       stamps.observe(this.states.stamp)
-      counts.commandsApplied += applied.results.length
+      for (const result of applied.results) counts.commandsApplied += commandsIn(result)
       counts.partitionEntriesApplied += applied.touched.length
       for (const state of applied.touched) {
         const replica = this.#replicas.get(state.group) as Replica
@@ -667,3 +667,6 @@ export class LogReplica implements ReplicaLog {
     if (node !== undefined) this.#deps.send(node, this.group, message)
   }
 }
+
+const commandsIn = (applied: AppliedEntry['results'][number]): number =>
+  applied.type === 'result' && applied.result.type === 'batched' ? applied.result.results.length : 1
