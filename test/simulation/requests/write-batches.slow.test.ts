@@ -281,7 +281,7 @@ test('the callers of a node share a command, and its metrics count each write', 
   const backend = createBackend(server)
   const served = (kind: string) => leader.requestLog.stats.peer.kinds.get(kind)?.outcomes.get('ok')
   const answered = () => server.requestLog.results.get('ok') ?? 0
-  const before = { commands: leader.nodeReplicas.counts.commandsApplied, answered: answered() }
+  const before = { commands: leader.nodeReplicas.counts.entryCommands.sum, answered: answered() }
   const results: string[] = []
   for (const operation of [...times(20, (i) => put(`key${i}`)), add('n'), add('n')])
     backend.call({ kind: 'mutate', operation }, { timeoutMs: 5_000 }, (outcome) =>
@@ -289,7 +289,7 @@ test('the callers of a node share a command, and its metrics count each write', 
     )
   cluster.runTo(5_000, () => results.length === 22)
   expect(results).toEqual([...times(20, () => 'written'), '1', '2'])
-  expect(leader.nodeReplicas.counts.commandsApplied - before.commands).toBe(1)
+  expect(leader.nodeReplicas.counts.entryCommands.sum - before.commands).toBe(1)
   expect([served('put'), served('increment'), served('write-batch')]).toEqual([20, 2, undefined])
   expect(answered() - before.answered).toBe(22)
 })
