@@ -566,7 +566,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   #limitsOf(
     { timeout, retryOverloaded }: CheckedOptions,
     defaultMs = this.#defaults.timeoutMs
-  ): Required<CallLimits> {
+  ): CallLimits {
     const queues = retryOverloaded ?? this.#defaults.retryOverloaded ?? true
     const hasFixedDeadline = timeout !== undefined
     const isNested = (enclosingCallback(this.#context) ?? leftCallback(this.#context)) !== undefined

@@ -47,7 +47,7 @@ export function admit<Outcome>(
     done(work.failed(failure))
   }
   // The caller is another process, whose own time runs on.
-  const limits = { timeoutMs: work.timeoutMs, hasFixedDeadline: true, queues: true }
+  const limits = { timeoutMs: work.timeoutMs, hasFixedDeadline: true, queues: true, isRemote: true }
   const call = new WaitingCall(limits, work.cost, { start, fail })
   window.enter(call)
   return () => (call.state === 'queued' ? window.cancel(call) : cancel?.())

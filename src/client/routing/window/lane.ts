@@ -1,5 +1,6 @@
 import type { Call } from '../calls/call.ts'
 import { weightOf } from '../calls/cost.ts'
+import { Shedding } from './shedding.ts'
 import { reserveMsOf, type WaitingCall } from './waiting-call.ts'
 import { WindowSize } from './window-size.ts'
 
@@ -23,6 +24,7 @@ const PAUSE_MS = 500
  */
 export class Lane {
   readonly size: WindowSize
+  readonly shedding = new Shedding()
   #generation = 0
   #rounds = 0
   /** The weights of the running calls of this generation, and of the previous one. */
@@ -70,6 +72,7 @@ export class Lane {
   }
 
   onStart(call: WaitingCall): void {
+    this.shedding.onStart()
     call.generation = this.#generation
     this.#current += weightOf(call.cost)
     this.#usedMax = Math.max(this.#usedMax, this.#current + this.#previous)

@@ -1,6 +1,8 @@
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { TimerEntry } from '../calls/timer-queue.ts'
 
+export const RESERVE_MS_MAX = 1_500
+
 export interface CallLimits {
   readonly timeoutMs: number
   /** Otherwise the timeout does not run while the call waits at a cluster that answers. */
@@ -9,6 +11,8 @@ export interface CallLimits {
   readonly queues?: boolean
   /** A callback that the window has admitted may be awaiting the call, so it needs no room. */
   readonly isNested?: boolean
+  /** The caller is another process, which an early refusal would only make call again. */
+  readonly isRemote?: boolean
 }
 
 /** The window calls one of these, once, unless the call leaves first. */
@@ -47,4 +51,4 @@ export class WaitingCall implements TimerEntry {
  * the work of the nodes, and leave its outcome unknown.
  */
 export const reserveMsOf = ({ limits }: WaitingCall): number =>
-  Math.min(limits.timeoutMs / 2, 1_500)
+  Math.min(limits.timeoutMs / 2, RESERVE_MS_MAX)

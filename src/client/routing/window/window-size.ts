@@ -23,12 +23,12 @@ const SHORTEST_LIFE_MS = 10_000
  */
 export class WindowSize {
   value = SIZE.initial
+  /** The mean of the last round. It fades while no reply arrives. */
+  replyMs = 0
   readonly #roundMsMin: number
   readonly #shortestMs = new Map<NodeId, Partial<Record<CallKind, number>>>()
-  #forgottenAt = 0
+  #keptAt = 0
   #reactedAt = Number.NEGATIVE_INFINITY
-  /** The mean of the last round. It fades while no reply arrives. */
-  #replyMs = 0
   #round = newRound(0)
 
   constructor(roundMsMin: number) {
@@ -59,14 +59,15 @@ export class WindowSize {
    */
   endRound(now: number, used: number): 'prompt' | 'slow' | 'silent' | undefined {
     const { startedAt, replies, totalMs, delayMs, pressure, refusals } = this.#round
-    const replyMs = replies === 0 ? this.#replyMs / 2 : totalMs / replies
+    const replyMs = replies === 0 ? this.replyMs / 2 : totalMs / replies
     if (now - startedAt < Math.max(this.#roundMsMin, replyMs)) return undefined
-    this.#replyMs = replyMs
+    this.replyMs = replyMs
     this.#round = newRound(now)
     const wasFull = used >= this.value
     // Behind a standing queue of this client's own making, no reply shows the shortest time.
-    if (now - this.#forgottenAt > SHORTEST_LIFE_MS && (!wasFull || used < 2 * SIZE.light)) {
-      this.#forgottenAt = now
+    if (wasFull && used >= 2 * SIZE.light) this.#keptAt = now
+    else if (now - this.#keptAt > SHORTEST_LIFE_MS) {
+      this.#keptAt = now
       this.#shortestMs.clear()
     }
     if (refusals > REFUSALS_PER_REPLY_MAX * replies) {

@@ -6,7 +6,7 @@ import { type Call, NOT_ADMITTED } from '../calls/call.ts'
 import { LARGE_COST } from '../calls/cost.ts'
 import { TimerQueue } from '../calls/timer-queue.ts'
 import { Lane } from './lane.ts'
-import { type CallLimits, reserveMsOf, WaitingCall } from './waiting-call.ts'
+import { type CallLimits, RESERVE_MS_MAX, reserveMsOf, WaitingCall } from './waiting-call.ts'
 
 const SWEEP_MS = 20
 /** A cluster is down rather than busy if it is silent for this long, and for half of a timeout. */
@@ -88,6 +88,8 @@ export class Window {
     if (call.state !== 'held') return
     call.state = 'queued'
     lane.enqueue(call)
+    const patienceMs = lane.shedding.patienceMsOf(call, this.clock.monotonic())
+    if (patienceMs !== undefined) this.#waiting.set(call, call.calledAt + patienceMs)
   }
 
   /** Starts the call now, even if the window is full. */
@@ -154,6 +156,11 @@ export class Window {
     if (isNodeOverloaded) this.#laneOf(call).onRefusal(call, this.clock.monotonic())
   }
 
+  /** The time that a commit needs while calls are waiting, and replies are therefore slow. */
+  get commitMsMin(): number {
+    return this.#small.hasQueue ? Math.min(2 * this.#small.size.replyMs, RESERVE_MS_MAX) : 0
+  }
+
   #laneOf({ cost }: { readonly cost: number }): Lane {
     return cost < LARGE_COST ? this.#small : this.#large
   }
@@ -197,9 +204,15 @@ export class Window {
     this.#startQueued(now)
     const take = () => this.#waiting.take(now + SWEEP_MS)
     for (let call = take(); call !== undefined; call = take()) {
-      const at = now + this.#remainingMs(call, now)
-      if (at > now + SWEEP_MS) this.#waiting.set(call, at)
-      else this.#expire(call)
+      const shedding = call.state === 'queued' ? this.#laneOf(call).shedding : undefined
+      const remainingMs = this.#remainingMs(call, now)
+      if (shedding?.patienceMsOf(call, now) === undefined && remainingMs > SWEEP_MS) {
+        this.#waiting.set(call, now + remainingMs)
+        continue
+      }
+      // An outage is no overload, and may end within the timeout.
+      if (this.#silentMs < OUTAGE_MS) shedding?.onRefusal(call)
+      this.#expire(call)
     }
   }
 

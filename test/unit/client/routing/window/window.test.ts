@@ -132,6 +132,39 @@ test.each([2, 10])('%i times the load gets the peak rate, and no unknown outcome
   expect(model.running).toBe(0)
 })
 
+test('a lasting overload refuses calls early, except those that are more patient or remote', () => {
+  const model = new Model(2_000)
+  const waits: Record<string, number[]> = { short: [], remote: [], long: [] }
+  const call = (name: string, limits: CallLimits): void => {
+    const calledAt = model.sim.now
+    const done = (code: string) => code === 'ok' || waits[name]?.push(model.sim.now - calledAt)
+    model.call({ limits, done })
+  }
+  model.offer(10_000, 2_000, { limits: within(1_000) })
+  for (let i = 0; i < 50; i++) {
+    call('short', within(1_000))
+    call('remote', { ...within(1_000), isRemote: true })
+    call('long', within(60_000))
+    model.offer(10_000, 20, { limits: within(1_000) })
+  }
+  model.run(5_000)
+  expect(Math.max(...(waits.short ?? []))).toBeLessThanOrEqual(50)
+  expect(waits.short).not.toEqual([])
+  expect([waits.remote, waits.long]).toEqual([[], []])
+  const refused = model.codes.overloaded
+  model.burst(1_500, { limits: within(1_000) })
+  model.run(1_000)
+  expect(model.codes.overloaded).toBe(refused)
+})
+
+test('a commit needs time for two replies, but only while calls wait', () => {
+  const model = new Model(2_000)
+  model.offer(10_000, 2_000, { limits: within(2_000) })
+  expect(model.window.commitMsMin).toBeGreaterThan(200)
+  model.run(3_000)
+  expect(model.window.commitMsMin).toBe(0)
+})
+
 test('a window that is too large for the timeouts has shrunk before an overload begins', () => {
   const model = new Model(600)
   const limits = within(1_000)
