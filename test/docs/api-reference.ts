@@ -31,6 +31,10 @@ export const ENTRY_POINTS: ReadonlyMap<string, string> = new Map(
 )
 /** What nearly every program uses. */
 const FIRST = ['connect', 'KeyMesh', 'Tx', 'Lock']
+/** So many signatures name these types that links to them would hide the other links. */
+const FAMILIAR = ['CallOptions', 'ClientOrReader', 'FileCallOptions', 'Key', 'KeyMesh', 'OneOf']
+/** A page with fewer declarations needs no index. */
+const INDEXED_DECLARATIONS_MIN = 20
 
 /** The pages that have the other types which `page` uses. */
 function basesOf(page: string): string[] {
@@ -75,7 +79,9 @@ export function formatApiReference(page: string): string {
       ...formatDeclaration(one, scope)
     ])
   ])
-  return [formatTable(['section', 'contents'], index), ...blocks].filter(Boolean).join('\n\n')
+  const hasIndex = exported.length >= INDEXED_DECLARATIONS_MIN
+  const top = hasIndex ? formatTable(['section', 'contents'], index) : ''
+  return [top, ...blocks].filter(Boolean).join('\n\n')
 }
 
 function scopeOf(page: string, own: readonly Declaration[]): Scope {
@@ -91,42 +97,59 @@ function scopeOf(page: string, own: readonly Declaration[]): Scope {
 
 function formatDeclaration(declaration: Declaration, scope: Scope): string[] {
   const ancestors = ancestorsOf(declaration, scope.all)
+  const family = [declaration, ...ancestors].map(({ name }) => name)
   // The list of inherited members has the links to the ancestors.
   const links = new Map(scope.links)
-  for (const { name } of [declaration, ...ancestors]) links.delete(name)
+  for (const name of family) links.delete(name)
   const others = { ...scope, links }
-  const inherited = ancestors.flatMap(({ members }) => members)
-  const methods = declaration.members.filter(({ isMethod }) => isMethod)
+  const [header = '', ...text] = formatSignature(declaration, others)
+  // The heading and the inherited members say all that such a header would.
+  const isPlain =
+    /^(class|interface) [^<]+$/.test(declaration.code) &&
+    typeNamesIn(declaration).every((name) => family.includes(name))
   return [
-    ...formatSignature(declaration, others),
-    ...formatMembers(declaration, inherited, others),
+    isPlain ? '' : header,
+    ...text,
+    formatProperties(declaration, others),
     formatInherited(declaration.members, ancestors, scope),
-    ...methods.flatMap((one, i) => [
-      isOverload(methods, i) ? '' : `#### ${declaration.name}.${one.name}`,
-      ...formatSignature(one, others)
-    ])
+    ...formatMethods(declaration, others)
   ]
 }
 
-function formatMembers(
-  { name, members }: Declaration,
-  inherited: readonly Signature[],
-  scope: Scope
-): string[] {
-  const commentOf = (member: Signature): string =>
-    member.comment || (inherited.find((one) => one.name === member.name)?.comment ?? '')
-  const methods = members.filter(({ isMethod }) => isMethod)
-  const index = methods.map((one) => `[${code(one.name)}](#${(name + one.name).toLowerCase()})`)
-  const rows = members
+function formatProperties({ members }: Declaration, scope: Scope): string {
+  const items = members
     .filter(({ isMethod }) => !isMethod)
-    .map((one) => [
-      code(one.code.replace(/(?<=[^{|,(])\n(?! *[|})])/g, '; ')),
-      `${linkPages(commentOf(one))} ${seeAlso(one, scope)}`
-    ])
-    .map((cells) => cells.map((cell) => cell.replace(/\s+/g, ' ').trim()))
+    .map((property) => {
+      const meaning = `${linkPages(property.comment)} ${seeAlso(property, scope)}`.trim()
+      const item = [code(shorten(property.code)), meaning].filter(Boolean).join(': ')
+      return `- ${item.replace(/\s+/g, ' ')}`
+    })
+  return items.join('\n')
+}
+
+/** Puts a property on one line, without `readonly` and without the `undefined` that `?` implies. */
+function shorten(property: string): string {
+  return property
+    .replace(/(?<=[^{|,(:])\n(?! *[|})])/g, '; ')
+    .replace(/^readonly /, '')
+    .replace(/^(\w+\?:)\s+(?:\| )?(.+?)\s+\| undefined$/s, '$1 $2')
+}
+
+/** Methods without a comment share one block, and the others get a section each. */
+function formatMethods({ name, members }: Declaration, scope: Scope): string[] {
+  const methods = members.filter(({ isMethod }) => isMethod)
+  const bare = methods.filter(({ comment }) => comment === '').map((one) => one.code)
+  const described = methods.filter(({ comment }) => comment !== '')
+  const index = new Set(
+    described.map((one) => `[${code(one.name)}](#${(name + one.name).toLowerCase()})`)
+  )
   return [
-    methods.length > 3 ? `Methods: ${[...new Set(index)].join(', ')}.` : '',
-    rows.length > 0 ? formatTable(['property', 'meaning'], rows) : ''
+    index.size > 8 ? `Methods: ${[...index].join(', ')}.` : '',
+    bare.length > 0 ? codeBlock('ts declaration', bare.join('\n')) : '',
+    ...described.flatMap((one, i) => [
+      isOverload(described, i) ? '' : `#### ${name}.${one.name}`,
+      ...formatSignature(one, scope)
+    ])
   ]
 }
 
@@ -136,13 +159,13 @@ function formatInherited(
   { links }: Scope
 ): string {
   const seen = new Set(own.map(({ name }) => name))
-  const items = ancestors.flatMap((ancestor) => {
+  const parts = ancestors.flatMap((ancestor) => {
     const names = ancestor.members.map(({ name }) => name).filter((name) => !seen.has(name))
     for (const name of names) seen.add(name)
     const link = links.get(ancestor.name)
-    return names.length > 0 ? `- ${names.map(code).join(', ')} from ${link}` : []
+    return names.length > 0 ? `${names.map(code).join(', ')} from ${link}` : []
   })
-  return items.length > 0 ? `It inherits:\n\n${items.join('\n')}` : ''
+  return parts.length > 0 ? `Inherits ${parts.join('; ')}.` : ''
 }
 
 function formatSignature(signature: Signature, scope: Scope): string[] {
@@ -156,21 +179,11 @@ function formatSignature(signature: Signature, scope: Scope): string[] {
 }
 
 /** Markdown has no links within code, so the types of a signature are listed after it. */
-function seeAlso(signature: Signature, { all, links }: Scope): string {
-  const targets = [...new Set(typeNamesIn(signature))].flatMap((name) => {
-    const link = links.get(name)
-    const options = all.find((one) => one.name === name && name.endsWith('Options'))
-    return link === undefined ? [] : link + (options ? listOptions(options, all) : '')
-  })
+function seeAlso(signature: Signature, { links }: Scope): string {
+  const targets = [...new Set(typeNamesIn(signature))]
+    .filter((name) => signature.comment === '' || !FAMILIAR.includes(name))
+    .flatMap((name) => links.get(name) ?? [])
   return targets.length > 0 ? `See ${targets.join(', ')}.` : ''
-}
-
-/** Names the options beside the call that takes them. */
-function listOptions(options: Declaration, all: readonly Declaration[]): string {
-  const members = [options, ...ancestorsOf(options, all)].flatMap((one) => one.members)
-  const first = members.filter((one) => one === members.find(({ name }) => name === one.name))
-  const names = first.filter((one) => !one.code.endsWith(': never')).map(({ name }) => code(name))
-  return names.length > 0 ? ` (${names.join(', ')})` : ''
 }
 
 function isOverload(signatures: readonly Signature[], index: number): boolean {

@@ -64,7 +64,8 @@ export function readApi(entryPoint: string, documented: readonly string[] = []):
 
 /** The classes or interfaces among `all` that `declaration` extends, also indirectly. */
 export function ancestorsOf(declaration: Declaration, all: readonly Declaration[]): Declaration[] {
-  const [, code = ''] = /^(?:class|interface) .*\sextends\s(.*)/s.exec(declaration.code) ?? []
+  const header = /^(?:class|interface) \w+(?:<[^>]*>)?\s+extends\s(.*)/s
+  const [, code = ''] = header.exec(declaration.code) ?? []
   const parents = typeNamesIn({ code }).flatMap((name) => all.filter((one) => one.name === name))
   return parents.flatMap((parent) => [parent, ...ancestorsOf(parent, all)])
 }
@@ -162,12 +163,14 @@ class SourceFile {
   }
 
   /**
-   * Omits private members, and constructors without a doc comment, which only the library calls.
+   * Omits private members, the `name` of an error class, and constructors without a doc comment,
+   * which only the library calls.
    */
   #members({ body }: Container): Member[] {
     return body.body.flatMap((node) => {
       const name = 'key' in node ? this.#code(node.key) : ''
       if (name.startsWith('#') || (name === 'constructor' && docComment(node) === '')) return []
+      if (name === 'name' && node.type === 'ClassProperty') return []
       const end = node.type === 'ClassMethod' ? node.body.start : node.end
       const code = this.#code(node, end).replace(/^ {2}/gm, '')
       return { name, code, comment: docComment(node), isMethod: node.type.includes('Method') }

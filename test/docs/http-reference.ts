@@ -4,7 +4,6 @@ import { code, formatTable } from './markdown.ts'
 
 /** What the reference shows of a JSON Schema. */
 interface Schema {
-  readonly type?: string | readonly string[]
   readonly title?: string
   readonly description?: string
   readonly enum?: readonly unknown[]
@@ -12,74 +11,86 @@ interface Schema {
   readonly properties?: Readonly<Record<string, Schema>>
 }
 
-const COLUMNS = ['name', 'in', 'value', 'meaning']
+interface Parameter {
+  readonly name: string
+  /** The item of a list that explains the parameter. */
+  readonly item: string
+}
+
 /** A parameter that this many routes share is explained once. */
 const COMMON_USES = 4
+/** The top of the page names these errors for all routes. */
+const COMMON_ERRORS = /^(unavailable|timeout|unknown_outcome|too_few_nodes|idempotency_reused)$/
+/** The routes for operators and the console. They get one row each, instead of a section. */
+const OPERATOR_PATHS = /^\/(?!v1\/)|^\/v1\/(cluster|live|locks$|seeds|transactions|whoami)/
 
 /** Formats all routes of the HTTP API, from the table that also validates their requests. */
 export function formatRoutes(): string {
-  const routes: readonly Endpoint[] = Object.values(API)
-  const uses = Map.groupBy(routes.flatMap(parametersOf), String)
-  const common = [...uses.values()]
-    .filter((rows) => rows.length >= COMMON_USES && !/prefix|limit/.test(rows[0]?.[0] ?? ''))
-    .flatMap((rows) => rows.slice(0, 1))
-  const index = routes.map((route) => [
-    `[${code(titleOf(route))}](#${anchorOf(route)})`,
-    route.summary
-  ])
+  const all: readonly Endpoint[] = Object.values(API)
+  const routes = all.filter(({ path }) => !OPERATOR_PATHS.test(path))
+  const common = [...Map.groupBy(routes.flatMap(parametersOf), ({ item }) => item).values()]
+    .filter((uses) => uses.length >= COMMON_USES && uses[0]?.name !== 'prefix')
+    .flatMap((uses) => uses.slice(0, 1))
+    .map(({ item }) => item)
+  const rows = all
+    .filter((route) => !routes.includes(route))
+    .map((route) => [code(titleOf(route)), purposeOf(route), namesOf(parametersOf(route))])
   return [
-    formatTable(['route', 'purpose'], index),
     '## Common parameters',
-    formatTable(COLUMNS, common),
-    '## Routes',
-    ...routes.flatMap((route) => formatRoute(route, common.map(String)))
+    common.join('\n'),
+    '## Routes for data',
+    ...routes.flatMap((route) => formatRoute(route, common)),
+    '## Routes for operators',
+    formatTable(['route', 'purpose', 'parameters'], rows)
   ].join('\n\n')
 }
 
 function formatRoute(route: Endpoint, common: readonly string[]): string[] {
-  const { summary, description = '', body, responses, errors } = route
+  const { body, responses } = route
   const parameters = parametersOf(route)
-  const shared = parameters.filter((row) => common.includes(String(row))).map(([name]) => name)
-  const own = parameters.filter((row) => !common.includes(String(row)))
-  if (body?.type === 'json') own.push(...rowsOf('body', (body.schema as Schema).properties))
-  const facts = [
-    body?.type === 'bytes' ? `Body: ${body.description}` : '',
-    shared.length > 0 ? `[Common parameters](#common-parameters): ${shared.join(', ')}.` : '',
+  const own = parameters.filter(({ item }) => !common.includes(item))
+  const shared = namesOf(parameters.filter((parameter) => !own.includes(parameter)))
+  const errors = route.errors.filter((error) => !COMMON_ERRORS.test(error))
+  const items = [
+    ...own.map(({ item }) => item),
+    body?.type === 'bytes' ? `- Body: ${body.description}` : '',
+    shared === '' ? '' : `- Also takes ${shared}.`,
     ...Object.entries(responses).map(([status, response]) => {
       const fields = Object.keys((response.content?.[1] as Schema | undefined)?.properties ?? {})
       const list = fields.length > 0 ? ` Fields: ${fields.map(code).join(', ')}.` : ''
-      return `Status ${status}: ${response.description}${list}`
+      return `- Status ${status}: ${response.description}${list}`
     }),
-    errors.length > 0 ? `[Errors](../errors.md#codes): ${errors.map(code).join(', ')}.` : ''
+    errors.length > 0 ? `- Errors: ${errors.map(code).join(', ')}.` : ''
   ]
-  return [
-    `### ${titleOf(route)}`,
-    `${summary}. ${description}`.trim(),
-    ...(own.length > 0 ? [formatTable(COLUMNS, own)] : []),
-    facts.flatMap((fact) => (fact === '' ? [] : `- ${fact}`)).join('\n')
-  ]
+  return [`### ${titleOf(route)}`, purposeOf(route), items.filter(Boolean).join('\n')]
 }
 
-function parametersOf({ query, headers }: Endpoint): string[][] {
-  return [...rowsOf('query', query), ...rowsOf('header', headers)]
+function parametersOf({ query, headers, body }: Endpoint): Parameter[] {
+  const fields = body?.type === 'json' ? (body.schema as Schema).properties : {}
+  return [...describe('', query), ...describe('header', headers), ...describe('body', fields)]
 }
 
-function rowsOf(place: string, schemas: Schema['properties'] = {}): string[][] {
+function describe(place: string, schemas: Schema['properties'] = {}): Parameter[] {
   return Object.entries(schemas).map(([name, schema]) => {
     const choices = schema.enum?.map((choice) => code(String(choice))).join(', ')
-    const value = choices ?? schema.title ?? [schema.type ?? []].flat().join(' or ')
-    const fallback = schema.default === undefined ? '' : `; default: ${code(`${schema.default}`)}`
-    return [code(name), place, value + fallback, schema.description ?? '']
+    const range = /(?<=from )[\d.]+ to [\d.]+|^(up to|\d+ to) .+/.exec(schema.title ?? '')?.[0]
+    const fallback = `${schema.default ?? ''}` === '' ? '' : `default ${code(`${schema.default}`)}`
+    const notes = [place, choices ?? range, fallback].filter(Boolean).join('; ')
+    const term = notes === '' ? code(name) : `${code(name)} (${notes})`
+    return { name, item: `- ${term}: ${schema.description ?? ''}` }
   })
+}
+
+/** Omits the parameters that the top of the page names for all routes. */
+function namesOf(parameters: readonly Parameter[]): string {
+  const names = parameters.map(({ name }) => name).filter((name) => name !== 'timeout')
+  return names.map(code).join(', ')
+}
+
+function purposeOf({ summary, description = '' }: Endpoint): string {
+  return `${summary}. ${description}`.trim()
 }
 
 function titleOf({ method, path }: Endpoint): string {
   return `${method} ${path}`
-}
-
-function anchorOf(route: Endpoint): string {
-  return titleOf(route)
-    .toLowerCase()
-    .replace(/[^\w ]/g, '')
-    .replace(' ', '-')
 }

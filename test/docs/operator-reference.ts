@@ -27,40 +27,16 @@ export const OPERATOR_GENERATORS: Readonly<Record<string, () => string>> = {
 const count = (amount: number): string => String(amount).replace(/\B(?=(\d{3})+$)/g, ',')
 const size = (bytes: number): string => formatRoundedSize(bytes).replace('.0 ', ' ')
 
-interface Alert {
-  readonly name: string
-  readonly expression: string
-  /** How long the expression must hold; undefined if the alert fires at once. */
-  readonly duration: string | undefined
-  readonly severity: string
-  /** Relative to the folder `docs`. */
-  readonly runbook: string
-}
-
-function readAlerts(): Alert[] {
-  const [, ...rules] = readFileSync('cluster/deploy/alerts.yaml', 'utf8').split('- alert: ')
-  return rules.map((rule) => {
-    const field = (pattern: RegExp): string | undefined => pattern.exec(rule)?.[1]
-    return {
-      name: field(/^(\w+)/) ?? '',
-      expression: field(/expr: (?:>-\s+)?(.+?)\n {8}\w/s)?.replace(/\s+/g, ' ') ?? '',
-      duration: field(/^ +for: (\w+)/m),
-      severity: field(/severity: (\w+)/) ?? '',
-      runbook: field(/runbook_url: '\{\{.*\}\}\/(\S+)'/) ?? ''
-    }
-  })
-}
-
+/** Lists the alerts by severity. Each name links to its remedy. */
 function formatAlerts(): string {
-  return formatTable(
-    ['alert and remedy', 'severity', 'condition', 'for'],
-    readAlerts().map(({ name, expression, duration = '', severity, runbook }) => [
-      `[${name}](../${runbook})`,
-      severity,
-      code(expression),
-      duration
-    ])
-  )
+  const [, ...rules] = readFileSync('cluster/deploy/alerts.yaml', 'utf8').split('- alert: ')
+  const bySeverity = Map.groupBy(rules, (rule) => /severity: (\w+)/.exec(rule)?.[1] ?? '')
+  const rows = [...bySeverity].map(([severity, alerts]) => {
+    const names = alerts.map((rule) => /^\w+/.exec(rule)?.[0] ?? '')
+    const links = names.map((name) => `[${name}](../troubleshooting.md#${name.toLowerCase()})`)
+    return [severity, links.join(', ')]
+  })
+  return formatTable(['severity', 'alerts'], rows)
 }
 
 function formatSettings(): string {

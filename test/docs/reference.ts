@@ -111,13 +111,20 @@ const EXPLANATIONS: Readonly<Partial<Record<Code, string>>> = {
     'time.'
 }
 
+const TOOL_EXCEPTIONS = {
+  omits: 'omitted by',
+  'omits and says so': 'omitted with a message by',
+  waits: 'delays',
+  refuses: 'refused by'
+} as const
+
 export const GENERATORS: Readonly<Record<string, () => string>> = {
   ...Object.fromEntries(
     [...ENTRY_POINTS.keys()].map((page) => [`api/${page}`, () => formatApiReference(page)])
   ),
   ...OPERATOR_GENERATORS,
-  'tools-by-kind': () => formatToolRules('record', Object.values(BY_KIND)),
-  'tools-by-state': () => formatToolRules('cluster', Object.values(BY_STATE)),
+  'tools-by-kind': () => formatToolRules(Object.values(BY_KIND)),
+  'tools-by-state': () => formatToolRules(Object.values(BY_STATE)),
   routes: formatRoutes,
   commands: formatCommands,
   errors: () =>
@@ -242,11 +249,20 @@ function includes(items: readonly Item[], item: Item): boolean {
   return items.some(({ term, text }) => term === item.term && text === item.text)
 }
 
-function formatToolRules(subject: string, rows: readonly Row[]): string {
-  return formatTable(
-    [subject, ...[...READERS, ...WRITERS].map(code)],
-    rows.map((row) => row.flat())
-  )
+/** Names only the tools that do not simply copy. */
+function formatToolRules(rows: readonly Row[]): string {
+  const tools = [...READERS, ...WRITERS].map(code)
+  const items = rows.map(([title, ...sides]) => {
+    const cells = sides.flat()
+    const exceptions = [...Map.groupBy(tools, (_, i) => cells[i] ?? 'copies')].flatMap(
+      ([cell, names]) => {
+        const subject = names.length === tools.length ? 'all tools' : names.join(', ')
+        return cell === 'copies' ? [] : `${TOOL_EXCEPTIONS[cell]} ${subject}`
+      }
+    )
+    return { term: `**${title}**`, text: exceptions.join('; ') }
+  })
+  return formatList(items.filter(({ text }) => text !== ''))
 }
 
 function formatRedisCommands(): string {

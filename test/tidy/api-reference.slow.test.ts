@@ -41,7 +41,7 @@ test.each(apiFiles)('the reference has each member in %s', (file) => {
   for (const declaration of findAll(/^export (interface [^\n]*\{\n.*?)^\}/gms, source)) {
     const heading = `${/^interface \w+/.exec(declaration)}\n`
     const section = page.split('\n### ').find((text) => text.startsWith(heading)) ?? ''
-    const documented = findAll(/^(?:#### \w+\.|\| `(?:readonly )?)(\w+)/gm, section)
+    const documented = findAll(/^(?:#### \w+\.|- `(?=\w+\??: ))(\w+)/gm, section)
     const members = findAll(/^ {2}(?:readonly )?(\w+)/gm, declaration)
     expect(new Set(documented), heading).toEqual(new Set(members))
   }
@@ -61,12 +61,13 @@ test.each([
   ['ConflictError', 'outcome retryable']
 ])('the section of %s names the members that it inherits', (name, members) => {
   const section = page.split(/\n### \w+ /).find((text) => text.startsWith(`${name}\n`)) ?? ''
-  const lists = findAll(/^- (.+) from \[/gm, section)
-  expect(findAll(/`(\w+)`/g, lists.join())).toEqual(members.split(' '))
+  const lists = findAll(/^Inherits (.+)/gm, section)
+  expect(findAll(/(?<!\[)`(\w+)`/g, lists.join())).toEqual(members.split(' '))
 })
 
 test('each property has a meaning', () => {
-  expect(page.match(/^.*\| +\|$/gm)).toBeNull()
+  // An error's `code` is explained in its base class.
+  expect(page.match(/^- `(?!code: ')[^`]+`$/gm)).toBeNull()
 })
 
 test('a parameter with a default value is shown as optional', () => {
