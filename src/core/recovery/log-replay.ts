@@ -16,6 +16,7 @@ import { loadSavedState } from '../state/saved-state/meta.ts'
 import { StateMachine } from '../state/state-machine.ts'
 import type { RecoveredGroup } from '../storage/log/log.ts'
 import { Decisions, type SurvivingGroups } from '../two-phase-commit/recovery.ts'
+import { OrphanedBatches } from './orphaned-batches.ts'
 import { bootstrapMapOn, type StoredReplica } from './recovery-source.ts'
 
 const SPANS_PARTITIONS = new Set<unknown>(['transact', 'prepare-round', 'decide-round'])
@@ -31,13 +32,15 @@ interface OpenLog {
   readonly states: LogState
   readonly entries: Iterator<Entry>
   readonly own: ReadonlySet<GroupId>
+  readonly orphans: OrphanedBatches
   /** Whether it could not adopt a log, whose partitions then miss the later entries. */
   hasMissedMerge: boolean
 }
 
 /**
  * Applies the rest of the logs of the surviving disks, for `recoverCluster`. A command is skipped
- * if one of its partitions is lost, or was taken from another disk.
+ * if one of its partitions is lost, or was taken from another disk. A batch of single writes skips
+ * only the writes of that partition.
  */
 export class LogReplay {
   readonly states: SurvivingGroups
@@ -58,6 +61,7 @@ export class LogReplay {
   constructor(survivors: readonly SurvivingPartition[]) {
     this.states = new Map(survivors.map(({ group, state }) => [group, state]))
     for (const [log, own] of Map.groupBy(survivors, (one) => one.log)) {
+      const listed = log ? partitionsOf(log.group, own) : []
       const states = log && statesOf(log, own)
       for (const { group, layout } of own) {
         const isNew = log === undefined && layout !== undefined
@@ -66,10 +70,16 @@ export class LogReplay {
       if (log === undefined || states === undefined) continue
       const { start } = log
       const { index: committed, term } = states.applied
+      const missing = listed.filter((group) => !states.writes(group))
+      const orphans = new OrphanedBatches(missing)
+      states.orphans = orphans
       for (const { index, kind, data } of entriesAfter(start, start.snapshot.index)) {
         if (kind !== 'command') continue
         this.decisions.add(log.group, data, index <= committed)
         this.clusterVersion = Math.max(this.clusterVersion, clusterVersionIn(data))
+        if (index > committed || missing.length === 0) continue
+        for (const [group, commands] of commandsByGroup(log.group, data))
+          orphans.onFlushed(group, commands)
       }
       for (const { group, chunks } of states.partitions)
         if (chunks.pending) this.decisions.oldCommits.onChunksPending(group)
@@ -77,7 +87,13 @@ export class LogReplay {
       // A log whose term does not match the state is left over from before a snapshot.
       if (termAt(start, committed) !== term) continue
       const entries = entriesAfter(start, committed)
-      this.#open.push({ states, entries, own: new Set(states.groups), hasMissedMerge: false })
+      this.#open.push({
+        states,
+        entries,
+        own: new Set(states.groups),
+        orphans,
+        hasMissedMerge: false
+      })
     }
   }
 
@@ -92,13 +108,16 @@ export class LogReplay {
 
   /** Returns false if the rest of the log cannot be applied. */
   #apply(log: OpenLog, entry: Entry): boolean {
-    const { states } = log
+    const { states, orphans } = log
+    let ofHost: readonly Uint8Array[] = []
     try {
       for (const [group, commands] of entry.kind === 'command'
         ? commandsByGroup(states.group, entry.data)
         : []) {
         this.#countSkipped(commands, states)
-        if (!states.writes(group)) this.#markSkippedBatches(commands, states)
+        if (!states.writes(group) && !orphans.standsInFor(group))
+          this.#markSkippedBatches(commands, states)
+        if (group === states.group) ofHost = commands
         const state = states.get(group)
         if (state === undefined && log.hasMissedMerge && !log.own.has(group))
           this.outdated.add(group)
@@ -107,6 +126,7 @@ export class LogReplay {
         this.decisions.abortBeforeDecide(commands, state, this.states)
       }
       states.apply(entry, (group) => this.#logs.get(group))
+      orphans.onReplayed(ofHost)
       return true
     } catch (cause) {
       // The source of a merge is lost.
@@ -132,13 +152,19 @@ export class LogReplay {
     }
   }
 
-  /** Only its anchor can tell whether a batch is a duplicate, so none of its writes is applied. */
+  /** The anchor may have been in the log at that time, through a split or merge that is missed. */
   #markSkippedBatches(commands: readonly Uint8Array[], log: LogState): void {
     for (const bytes of commands.filter((one) => operationTypeOf(one) === 'write-batch')) {
       for (const group of groupsOf(decodeCommand(bytes).operation))
         if (log.writes(group)) this.outdated.add(group)
     }
   }
+}
+
+/** The partitions that the log had at its last flush, including those that have not survived. */
+function partitionsOf(log: LogId, survivors: readonly SurvivingPartition[]): readonly GroupId[] {
+  const role = survivors.find(({ group }) => group === log)?.state.role ?? survivors[0]?.layout
+  return [log, ...(typeof role === 'object' ? role.guests.map(({ group }) => group) : [])]
 }
 
 /** Returns undefined if the log cannot be applied to `partitions`. */

@@ -3,7 +3,7 @@ import { Malformed } from '../../base/protocol/bytes.ts'
 import type { LogChange, NewLog } from '../../base/protocol/cluster/log-change.ts'
 import type { Command, Operation } from '../../base/protocol/commands/command.ts'
 import type { BatchedResult } from '../../base/protocol/commands/result.ts'
-import type { BatchedWrite } from '../../base/protocol/commands/write-batch.ts'
+import { attemptInOrder, type BatchedWrite } from '../../base/protocol/commands/write-batch.ts'
 import { isRoundStep } from '../../base/protocol/commit/round-steps.ts'
 import { isRangeCheck, type Part } from '../../base/protocol/commit/transaction.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
@@ -68,6 +68,8 @@ const NO_CONFIGURATION = new Uint8Array(0)
 export class LogState {
   readonly group: LogId
   readonly host: StateMachine
+  /** For a recovery: decides whether a batch is applied although the log lacks its anchor. */
+  orphans: { admit(anchor: GroupId, batch: Command): boolean } | undefined
   readonly #partitions = new Map<GroupId, Partition>()
   #applied: LogPosition
   /** Its `applied` and `guests` are renewed only for a flush. */
@@ -250,7 +252,11 @@ export class LogState {
 
   #run(group: GroupId, command: Command | undefined, step: Step): ApplyResult {
     const state = this.#enter(group, step)
-    if (state === undefined) return SKIPPED
+    if (state === undefined) {
+      if (command?.operation.type === 'write-batch' && this.orphans?.admit(group, command))
+        attemptInOrder(command.operation, (write) => this.#runBatched(command, write, step))
+      return SKIPPED
+    }
     if (command === undefined) return DONE
     const { operation } = command
     if (operation.type === 'write-batch')

@@ -361,19 +361,19 @@ function stopBeforeFlush(anchorOfBatch?: GroupId) {
 const groupOfKey = (key: Uint8Array): GroupId => groupOfPartition(partitionOf(key, PARTITIONS))
 
 test.each([
-  ['applies a batch without its writes to a lost partition', 3, 'all'],
-  ['reports the partitions of a batch whose anchor is lost', 2, 'logged']
-])('a recovery %s', (_, anchor, value) => {
+  ['another partition', 3, 2],
+  ['its anchor', 2, 2],
+  ['its anchor, which hosts the log', 1, 1]
+])('a recovery applies the other writes of a batch that has lost %s', (_, anchor, lost) => {
   const { fixture, keys } = stopBeforeFlush(anchor)
-  const lost = 2
   const pointer = GROUP_POINTER.encode({ generation: 1, live: false })
   fixture.node(1).store.alter([{ key: pointerKey(lost), value: pointer }])
   const kept = recover(fixture, 1).partitions.filter((one) => !one.lost)
-  expect(kept.map(({ isOutdated }) => isOutdated)).toEqual(Array(3).fill(anchor === lost))
+  expect(kept.map(({ isOutdated }) => isOutdated)).toEqual([false, false, false])
   fixture.boot(1)
   const client = fixture.client(1)
   expect(keys.map((key) => fixture.get(client, key))).toEqual(
-    keys.map((key) => (groupOfKey(utf8(key)) === lost ? undefined : value))
+    keys.map((key) => (groupOfKey(utf8(key)) === lost ? undefined : 'all'))
   )
 })
 
