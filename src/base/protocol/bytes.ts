@@ -15,6 +15,12 @@ const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 export const utf8 = (text: string): Uint8Array => encoder.encode(text)
 
+/** Like `utf8`, but takes short ASCII text from `transientSlab` instead of a native buffer. */
+export function transientUtf8(text: string): Uint8Array {
+  const bytes = transientSlab.allocate(text.length)
+  return encoder.encodeInto(text, bytes).read === text.length ? bytes : utf8(text)
+}
+
 /** The text of `bytes`, or undefined when they are not well-formed UTF-8. */
 export function utf8Text(bytes: Uint8Array): string | undefined {
   try {

@@ -1,4 +1,4 @@
-import { compareBytes, concatBytes, toUint8Array } from '../../base/protocol/bytes.ts'
+import { compareBytes, concatBytes, latin1Bytes, toUint8Array } from '../../base/protocol/bytes.ts'
 import { losslessBytes } from '../../base/protocol/encoding/lossless-text.ts'
 import { errorOf, failure, invalid, KeyMeshError } from '../../base/protocol/errors.ts'
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
@@ -18,7 +18,7 @@ import {
 import { type KeySpan, spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { Consistency, Fence } from '../api/api.ts'
 import type { Bounds, Codec, Key } from '../api/key-api.ts'
-import { describeValue } from '../codecs/codecs.ts'
+import { describeValue, encodeToKeep } from '../codecs/codecs.ts'
 import { withCallers } from './callers.ts'
 
 export interface CheckedOptions {
@@ -45,6 +45,9 @@ const NO_OPTIONS: CheckedOptions = {
   retryOverloaded: undefined,
   allowLowDisk: undefined
 }
+
+/** V8 keeps an array of this size in its heap, whereas TextEncoder allocates a native buffer. */
+const SHORT_ASCII = /^[ -~]{0,64}$/
 
 /** A span of keys and their common prefix. */
 export interface KeyRange {
@@ -131,29 +134,24 @@ export function keyPart(key: Key): Uint8Array {
       throw invalid(`a key must be a string or a Uint8Array, not ${describeValue(key)}`)
     return bytes
   }
-  const bytes = losslessBytes(key)
+  const bytes = SHORT_ASCII.test(key) ? latin1Bytes(key) : losslessBytes(key)
   if (bytes === undefined)
     throw invalid('the key is not valid Unicode text; pass a Uint8Array for binary keys')
   return bytes
 }
 
-/** Encodes the value and copies the bytes, because the codec may reuse its buffer. */
+/** Encodes the value. No later change of it, or of the codec's buffer, changes the result. */
 export function checkValue<V>(codec: Codec<V>, value: V): Uint8Array {
-  let encoded: unknown
+  let bytes: Uint8Array
   try {
-    encoded = codec.encode(value)
+    bytes = encodeToKeep(codec, value)
   } catch (cause) {
     if (cause instanceof KeyMeshError) throw withCallers(cause)
     throw invalid(`the codec could not encode the value: ${String(cause)}`, { cause })
   }
-  const bytes = toUint8Array(encoded)
-  if (bytes === undefined)
-    throw invalid(`codec.encode() must return a Uint8Array, not ${describeValue(encoded)}`)
-  if (bytes.length > VALUE_BYTES_MAX) {
-    const message = `the value has ${bytes.length} bytes; the maximum is ${VALUE_BYTES_MAX}`
-    throw errorOf(failure('too_large', message))
-  }
-  return new Uint8Array(bytes)
+  if (bytes.length <= VALUE_BYTES_MAX) return bytes
+  const message = `the value has ${bytes.length} bytes; the maximum is ${VALUE_BYTES_MAX}`
+  throw errorOf(failure('too_large', message))
 }
 
 /** The options that a put accepts in every call. */
@@ -179,25 +177,20 @@ export function checkIncrement(
 ): Increment {
   refuseUndefined(options, ['min', 'max'])
   const { ttl, min, max } = options
-  const increment = { type: 'increment', key, by: checkDelta(by) } as const
+  const increment = { type: 'increment', key, by: checkAmount(by, 'the increment') } as const
   if (ttl === undefined && min === undefined && max === undefined) return increment
   const bounds = {
-    ...(min === undefined ? {} : { min: checkBound(min, 'min') }),
-    ...(max === undefined ? {} : { max: checkBound(max, 'max') })
+    ...(min === undefined ? {} : { min: checkAmount(min, 'min') }),
+    ...(max === undefined ? {} : { max: checkAmount(max, 'max') })
   }
   const problem = boundsProblem(bounds)
   if (problem !== undefined) throw invalid(problem)
   return { ...increment, ...(ttl === undefined ? {} : { ttlMs: checkTtl(ttl) }), ...bounds }
 }
 
-function checkBound(bound: unknown, name: string): number {
-  if (Number.isSafeInteger(bound)) return bound as number
-  throw invalid(`${name} must be a safe integer, not ${describeArgument(bound)}`)
-}
-
-function checkDelta(by: unknown): number {
-  if (Number.isSafeInteger(by)) return by as number
-  throw invalid(`the increment must be a safe integer, not ${describeArgument(by)}`)
+function checkAmount(amount: unknown, name: string): number {
+  if (Number.isSafeInteger(amount)) return amount as number
+  throw invalid(`${name} must be a safe integer, not ${describeArgument(amount)}`)
 }
 
 export function checkTtl(ttl: unknown): number {
@@ -264,21 +257,23 @@ export function describeArgument(value: unknown): string {
 }
 
 export function resolveRange(prefix: Uint8Array, range: Bounds): KeyRange {
-  const fullKey = prefixedKey(prefix, range.prefix ?? '').slice()
+  const fullKey = prefixedKey(prefix, range.prefix ?? '')
   let { start, end } = spanOfPrefix(fullKey)
   if (range.start !== undefined) {
-    const from = prefixedKey(prefix, range.start).slice()
+    const from = prefixedKey(prefix, range.start)
     if (compareBytes(from, start) > 0) start = from
   }
   if (range.end !== undefined) {
-    const to = prefixedKey(prefix, range.end).slice()
+    const to = prefixedKey(prefix, range.end)
     if (end === undefined || compareBytes(to, end) < 0) end = to
   }
   return { span: { start, end }, prefix: fullKey }
 }
 
 function prefixedKey(prefix: Uint8Array, key: Key): Uint8Array {
-  const fullKey = concatBytes([prefix, keyPart(key)])
+  const part = keyPart(key)
+  const isNew = prefix.length === 0 && typeof key === 'string'
+  const fullKey = isNew ? part : concatBytes([prefix, part])
   if (fullKey.length <= KEY_BYTES_MAX) return fullKey
   const message = `the key has ${fullKey.length} bytes; the maximum is ${KEY_BYTES_MAX}`
   throw errorOf(failure('too_large', message))

@@ -50,10 +50,10 @@ export class Namespace<V> {
 
   /** Copies the key, because the caller may modify it later. */
   decoderFor(key: Key): EntryDecoder<V> {
+    if (typeof key === 'string') return new EntryDecoder(this.codec, key, keyPart(key))
     // Copy with the constructor, because `Buffer.slice` returns a view.
     const keyBytes = new Uint8Array(keyPart(key))
-    const text = typeof key === 'string' ? key : losslessText(keyBytes)
-    return new EntryDecoder(this.codec, text, keyBytes)
+    return new EntryDecoder(this.codec, losslessText(keyBytes), keyBytes)
   }
 
   /**

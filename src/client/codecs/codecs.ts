@@ -1,5 +1,6 @@
 import { isError } from '../../base/platform/errors.ts'
-import { toUint8Array, utf8 } from '../../base/protocol/bytes.ts'
+import { toUint8Array, transientUtf8, utf8 } from '../../base/protocol/bytes.ts'
+import { transientSlab } from '../../base/protocol/encoding/slab.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { VALUE_DEPTH_MAX } from '../../base/protocol/limits.ts'
 import type { Codec } from '../api/key-api.ts'
@@ -42,13 +43,7 @@ export interface Format {
  * omitted and undefined array items become null. Decoding rejects integers that lose precision.
  */
 export function json<V = unknown>(): Codec<V> {
-  return {
-    encode: (value) => {
-      checkEncodable(value, JSON_FORMAT)
-      return utf8(JSON.stringify(value))
-    },
-    decode: decodeJson as Codec<V>['decode']
-  }
+  return { encode: encodeJson, decode: decodeJson as Codec<V>['decode'] }
 }
 
 /**
@@ -56,9 +51,24 @@ export function json<V = unknown>(): Codec<V> {
  * written by `keymesh put` or `curl` are readable.
  */
 export function jsonOrText<V = unknown>(): Codec<V> {
-  return { encode: json<V>().encode, decode: decodeJsonOrText as Codec<V>['decode'] }
+  return { encode: encodeJson, decode: decodeJsonOrText as Codec<V>['decode'] }
 }
 
+/** Returns bytes that nobody else has. They may share a buffer, so do not hand them to a user. */
+export function encodeToKeep<V>(codec: Codec<V>, value: V): Uint8Array {
+  if (codec.encode === encodeJson) return transientUtf8(stringify(value))
+  const encoded: unknown = codec.encode(value)
+  const array = toUint8Array(encoded)
+  if (array !== undefined) return transientSlab.copy(array)
+  throw invalid(`codec.encode() must return a Uint8Array, not ${describeValue(encoded)}`)
+}
+
+function stringify(value: unknown): string {
+  checkEncodable(value, JSON_FORMAT)
+  return JSON.stringify(value)
+}
+
+const encodeJson = (value: unknown): Uint8Array => utf8(stringify(value))
 const decodeText = (bytes: Uint8Array): string => strictUtf8.decode(bytes)
 const decodeJson = (bytes: Uint8Array): unknown => parse(decodeText(bytes))
 
