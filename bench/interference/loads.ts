@@ -2,7 +2,16 @@ import type { KeyMesh } from 'keymesh'
 import { filled, KEY_PREFIX, keysOf, randomIndexes } from '../load/job.ts'
 import { clientModule, fillKeys } from '../rig/keymesh.ts'
 
-export const LOADS = ['put', 'batch', 'refused', 'callback', 'scan', 'lock', 'large'] as const
+export const LOADS = [
+  'put',
+  'increment',
+  'batch',
+  'refused',
+  'callback',
+  'scan',
+  'lock',
+  'large'
+] as const
 export type Load = (typeof LOADS)[number]
 
 const VALUE = filled(100)
@@ -36,6 +45,7 @@ export async function prepareLoads(kv: KeyMesh<Uint8Array>, count: number): Prom
 
   const calls: Loads['calls'] = {
     put: () => kv.put(record(), VALUE),
+    increment: () => kv.increment(TOTAL),
     batch: () => order('stock'),
     async refused() {
       try {

@@ -225,7 +225,7 @@ test('the interference benchmark measures the chosen pairs', async () => {
   const [code] = await once(child, 'close')
   expect(code, output()).toBe(0)
   const added = output().match(/(?<=^\| put \| )\w+(?= \| [1-9])/gm)
-  expect(added).toEqual(['batch', 'refused', 'callback', 'scan', 'lock', 'large'])
+  expect(added).toEqual(['increment', 'batch', 'refused', 'callback', 'scan', 'lock', 'large'])
 })
 
 test('the overload benchmark measures each load', async () => {
