@@ -361,11 +361,11 @@ function stopBeforeFlush(anchorOfBatch?: GroupId) {
 const groupOfKey = (key: Uint8Array): GroupId => groupOfPartition(partitionOf(key, PARTITIONS))
 
 test.each([
-  ['another partition', 3, 2],
-  ['its anchor', 2, 2],
-  ['its anchor, which hosts the log', 1, 1]
-])('a recovery applies the other writes of a batch that has lost %s', (_, anchor, lost) => {
+  ['another partition', 3],
+  ['its anchor', 2]
+])('a recovery applies the other writes of a batch that has lost %s', (_, anchor) => {
   const { fixture, keys } = stopBeforeFlush(anchor)
+  const lost = 2
   const pointer = GROUP_POINTER.encode({ generation: 1, live: false })
   fixture.node(1).store.alter([{ key: pointerKey(lost), value: pointer }])
   const kept = recover(fixture, 1).partitions.filter((one) => !one.lost)
@@ -374,6 +374,17 @@ test.each([
   const client = fixture.client(1)
   expect(keys.map((key) => fixture.get(client, key))).toEqual(
     keys.map((key) => (groupOfKey(utf8(key)) === lost ? undefined : 'all'))
+  )
+})
+
+test('a recovery applies a batch whose anchor hosts the log and has a corrupt meta row', () => {
+  const { fixture, keys } = stopBeforeFlush(1)
+  corruptRow(fixture.node(1), fixture, 1, 'meta')
+  recover(fixture, 1)
+  fixture.boot(1)
+  const client = fixture.client(1)
+  expect(keys.map((key) => fixture.get(client, key))).toEqual(
+    keys.map((key) => (groupOfKey(utf8(key)) === 1 ? 'flushed' : 'all'))
   )
 })
 
