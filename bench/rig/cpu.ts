@@ -45,6 +45,11 @@ export function privateBytes(pid: number): number {
   return 1_024 * counter(`/proc/${pid}/status`, 'RssAnon')
 }
 
+/** The sum of a counter over processes; NaN if the counter is not available. */
+export function total(pids: readonly number[], of: (pid: number) => number | undefined): number {
+  return pids.reduce((sum, pid) => sum + (of(pid) ?? Number.NaN), 0)
+}
+
 function counter(file: string, name: string): number {
   return Number(new RegExp(`^${name}:?\\s+(\\d+)`, 'm').exec(readFileSync(file, 'utf8'))?.[1])
 }

@@ -24,12 +24,12 @@ export function keyAt(position: number): string {
  * Returns a function that maps a uniform number in [0, 1) to a rank below `count`. Rank 0 is the
  * most frequent. See Gray et al., "Quickly generating billion-record synthetic databases", 1994.
  */
-export function zipfian(count: number): (uniform: number) => number {
+export function zipfian(count: number, constant = ZIPFIAN_CONSTANT): (uniform: number) => number {
   let zeta = 0
-  for (let i = 1; i <= count; i++) zeta += i ** -ZIPFIAN_CONSTANT
-  const zetaOfTwo = 1 + 2 ** -ZIPFIAN_CONSTANT
-  const eta = (1 - (2 / count) ** (1 - ZIPFIAN_CONSTANT)) / (1 - zetaOfTwo / zeta)
-  const alpha = 1 / (1 - ZIPFIAN_CONSTANT)
+  for (let i = 1; i <= count; i++) zeta += i ** -constant
+  const zetaOfTwo = 1 + 2 ** -constant
+  const eta = (1 - (2 / count) ** (1 - constant)) / (1 - zetaOfTwo / zeta)
+  const alpha = 1 / (1 - constant)
   return (uniform) => {
     if (uniform * zeta < 1) return 0
     if (uniform * zeta < zetaOfTwo) return 1

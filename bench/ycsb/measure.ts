@@ -1,13 +1,14 @@
-import { setTimeout as wait } from 'node:timers/promises'
 import { usedBytes } from '../../cluster/disk-usage.ts'
 import {
   cpuMicros,
   machineWrittenBytes,
   privateBytes,
   readBytes,
+  total,
   writtenBytes
 } from '../rig/cpu.ts'
 import { rounded } from '../rig/figures.ts'
+import { settle } from '../rig/settle.ts'
 import { type Evicted, startEviction } from './eviction.ts'
 import type { Job, Outcome } from './generator.ts'
 import type { Options } from './options.ts'
@@ -59,8 +60,6 @@ export interface Footprint {
   }[]
 }
 
-/** Nodes are idle when they stay below both limits, each on average, for one interval. */
-const IDLE = { intervalMs: 1_200, coresMax: 0.05, bytesPerSecondMax: 500_000 }
 /** The wait for idle nodes ends after this multiple of `--seconds`. */
 const SETTLE_FACTOR_MAX = 6
 
@@ -83,7 +82,7 @@ export async function measure(
   await eviction?.stop()
   const settling = skipsSettling
     ? { settleSeconds: 0, isSettled: false }
-    : await settle(subject, options.seconds)
+    : await settle(pidsOf([subject]), options.seconds, SETTLE_FACTOR_MAX * options.seconds)
   const settled = countersOf(subject, waiting)
   const per = (counter: keyof typeof before, divisor: number, end = after): number =>
     rounded((end[counter] - before[counter]) / divisor)
@@ -120,23 +119,6 @@ export function footprintOf({ name, nodes }: Subject): Footprint {
   }
 }
 
-async function settle(subject: Subject, measuredSeconds: number) {
-  const intervalMs = Math.min(IDLE.intervalMs, 1_000 * measuredSeconds)
-  const nodeSeconds = (subject.nodes.length * intervalMs) / 1_000
-  const began = performance.now()
-  for (;;) {
-    const settleSeconds = rounded((performance.now() - began) / 1_000)
-    const before = countersOf(subject, [])
-    await wait(intervalMs)
-    const after = countersOf(subject, [])
-    const isSettled =
-      after.nodesMicros - before.nodesMicros <= IDLE.coresMax * 1_000_000 * nodeSeconds &&
-      after.charged - before.charged <= IDLE.bytesPerSecondMax * nodeSeconds
-    if (isSettled || settleSeconds >= SETTLE_FACTOR_MAX * measuredSeconds)
-      return { settleSeconds, isSettled }
-  }
-}
-
 function countersOf(subject: Subject, waiting: readonly Subject[]) {
   const pids = pidsOf([subject])
   return {
@@ -151,8 +133,4 @@ function countersOf(subject: Subject, waiting: readonly Subject[]) {
 
 function pidsOf(subjects: readonly Subject[]): number[] {
   return subjects.flatMap(({ nodes }) => nodes.map(({ pid }) => pid))
-}
-
-function total(pids: readonly number[], of: (pid: number) => number | undefined): number {
-  return pids.reduce((sum, pid) => sum + (of(pid) ?? Number.NaN), 0)
 }

@@ -5,13 +5,16 @@ import type { DataSet } from './operations.ts'
 import { JSON_BYTES_MIN, VALUE_KINDS } from './values.ts'
 import { DISTRIBUTIONS, type Distribution, WORKLOAD_NAMES, type WorkloadName } from './workloads.ts'
 
-const SUBJECTS = ['keymesh', 'commit', 'etcd'] as const
-export type SubjectKind = (typeof SUBJECTS)[number]
+export const SUBJECT_KINDS = ['keymesh', 'commit', 'etcd'] as const
+export type SubjectKind = (typeof SUBJECT_KINDS)[number]
 
-export interface Options extends DataSet {
+export interface SubjectChoice {
   /** Undefined selects all that are available. */
   readonly subjects: readonly SubjectKind[] | undefined
   readonly commit: string | undefined
+}
+
+export interface Options extends DataSet, SubjectChoice {
   readonly keys: Distribution
   readonly nodes: number
   readonly seconds: number
@@ -24,7 +27,7 @@ export interface Options extends DataSet {
 }
 
 export const HELP = `npm run bench -- ycsb [options]
-  --subjects LIST      of ${SUBJECTS.join(', ')} (default: all that are available)
+  --subjects LIST      of ${SUBJECT_KINDS.join(', ')} (default: all that are available)
   --commit COMMIT      also measure this commit, with its own client
   --records 1000000    records to load
   --value-bytes 1000   size of each value
@@ -67,10 +70,6 @@ const RECORDS_MAX = 1_000_000_000
 export function parseOptions(args: readonly string[]): Options | undefined {
   const flags = parseFlags(args, FLAGS, HELP)
   if (flags.help) return undefined
-  const subjects =
-    flags.subjects === undefined ? undefined : parseChoices('subjects', flags.subjects, SUBJECTS)
-  if (subjects !== undefined && subjects.includes('commit') !== (flags.commit !== undefined))
-    throw new UserError('--subjects must include commit if and only if --commit is given')
   const records = count('records', flags.records ?? (flags.quick ? '3000' : '1000000'), RECORDS_MAX)
   if (records < RECORDS_MIN)
     throw new UserError(`--records: at least ${RECORDS_MIN}, not ${records}`)
@@ -79,8 +78,7 @@ export function parseOptions(args: readonly string[]): Options | undefined {
   if (values === 'json' && valueBytes < JSON_BYTES_MIN)
     throw new UserError(`--value-bytes: at least ${JSON_BYTES_MIN} for JSON, not ${valueBytes}`)
   return {
-    subjects,
-    commit: flags.commit === undefined ? undefined : parseCommit(flags.commit),
+    ...parseSubjects(flags.subjects, flags.commit),
     records,
     valueBytes,
     values,
@@ -94,6 +92,14 @@ export function parseOptions(args: readonly string[]): Options | undefined {
     directory: flags.dir,
     json: flags.json
   }
+}
+
+/** Parses the values of `--subjects` and `--commit`. */
+export function parseSubjects(list: string | undefined, commit: string | undefined): SubjectChoice {
+  const subjects = list === undefined ? undefined : parseChoices('subjects', list, SUBJECT_KINDS)
+  if (subjects !== undefined && subjects.includes('commit') !== (commit !== undefined))
+    throw new UserError('--subjects must include commit if and only if --commit is given')
+  return { subjects, commit: commit === undefined ? undefined : parseCommit(commit) }
 }
 
 function parseChoice<Name extends string>(flag: string, text: string, all: readonly Name[]): Name {

@@ -11,7 +11,7 @@ import { type Build, buildAt, CURRENT_BUILD, startKeyMesh } from '../rig/keymesh
 import { Profiler } from '../rig/profiler.ts'
 import type { Endpoint, Job, Outcome, Settings } from './generator.ts'
 import type { DataSet } from './operations.ts'
-import type { Options, SubjectKind } from './options.ts'
+import type { Options, SubjectChoice, SubjectKind } from './options.ts'
 
 export interface SubjectNode {
   readonly pid: number
@@ -32,23 +32,28 @@ export interface Subject {
 
 const GENERATOR = new URL('generator.ts', import.meta.url)
 /** etcd's default quota of 2 GiB is too small for a million records and their updates. */
-const ETCD_ARGS = ['--quota-backend-bytes', String(2 ** 36)]
+export const ETCD_ARGS = ['--quota-backend-bytes', String(2 ** 36)]
 
 export async function startSubjects(sandbox: Sandbox, options: Options): Promise<Subject[]> {
-  const isChosen = (kind: SubjectKind): boolean => options.subjects?.includes(kind) ?? true
+  const { builds, etcdName } = chosenSystems(options)
+  const subjects: Subject[] = []
+  for (const [name, build] of builds) subjects.push(await startBuild(sandbox, name, build, options))
+  if (etcdName !== undefined) subjects.push(await startPeer(sandbox, etcdName, options))
+  return subjects
+}
+
+/** The builds to measure by their names, and etcd's name with its version if it takes part. */
+export function chosenSystems({ subjects, commit }: SubjectChoice) {
+  const isChosen = (kind: SubjectKind): boolean => subjects?.includes(kind) ?? true
   const version = isChosen('etcd') ? etcdVersion() : undefined
   if (isChosen('etcd') && version === undefined) {
     const message = `etcd is not installed. ${etcd.howToInstall}`
-    if (options.subjects !== undefined) throw new UserError(message)
+    if (subjects !== undefined) throw new UserError(message)
     console.error(message)
   }
   const builds = new Map<string, Build>(isChosen('keymesh') ? [['KeyMesh', CURRENT_BUILD]] : [])
-  const { commit } = options
   if (commit !== undefined) builds.set(commit, buildAt(pathToFileURL(`${buildCommit(commit)}/`)))
-  const subjects: Subject[] = []
-  for (const [name, build] of builds) subjects.push(await startBuild(sandbox, name, build, options))
-  if (version !== undefined) subjects.push(await startPeer(sandbox, `etcd ${version}`, options))
-  return subjects
+  return { builds, etcdName: version === undefined ? undefined : `etcd ${version}` }
 }
 
 async function startBuild(
