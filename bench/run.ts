@@ -8,9 +8,13 @@ interface Benchmark {
   readonly about: string
   /** Default: `NAME/run.ts`. */
   readonly program?: string
+  /** The program serves several benchmarks, and takes the name as its first argument. */
+  readonly takesName?: true
   /** Runs the sources, and needs no build. */
   readonly usesSources?: true
 }
+
+const APPLICATION = { program: 'applications/run.ts', takesName: true } as const
 
 const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   load: { about: 'puts, gets and transactions through the client and HTTP (the default)' },
@@ -27,6 +31,9 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
     program: 'ycsb/run-plot.ts',
     usesSources: true
   },
+  tpcc: { about: "TPC-C, a wholesaler's transactions, against etcd", ...APPLICATION },
+  smallbank: { about: "SmallBank, a bank's short transactions, against etcd", ...APPLICATION },
+  retwis: { about: "Retwis, a social network's transactions, against etcd", ...APPLICATION },
   logs: { about: 'one, three and 64 Raft logs against etcd, from one caller to 1,024' },
   interference: { about: 'how much a tenth of each ordinary load slows each other one' },
   overload: { about: 'how much gets through at 2 to 10 times the load that a cluster can serve' },
@@ -62,11 +69,11 @@ async function main(args: readonly string[]): Promise<void> {
     console.error(`there is no benchmark ${name}\n${HELP}`)
     process.exit(2)
   }
-  const { program = `${name}/run.ts`, usesSources } = BENCHMARKS[name] as Benchmark
+  const { program = `${name}/run.ts`, takesName, usesSources } = BENCHMARKS[name] as Benchmark
   if (!usesSources && !options.includes('--help')) build()
   // The benchmark runs in this process, so that it receives Ctrl-C and decides the exit code.
   const url = new URL(program, import.meta.url)
-  process.argv.splice(1, Infinity, fileURLToPath(url), ...options)
+  process.argv.splice(1, Infinity, fileURLToPath(url), ...(takesName ? [name] : []), ...options)
   await import(url.href)
 }
 
