@@ -171,7 +171,7 @@ function formatInherited(
 function formatSignature(signature: Signature, scope: Scope): string[] {
   const [text = '', ...examples] = signature.comment.split('\n@example\n')
   return [
-    codeBlock('ts declaration', signature.code),
+    codeBlock('ts declaration', signature.code.replace(/readonly (?=\w+\??:)/g, '')),
     linkPages(text),
     ...examples.map((example) => codeBlock('ts fragment', example)),
     seeAlso(signature, scope)

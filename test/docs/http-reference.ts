@@ -39,22 +39,29 @@ export function formatRoutes(): string {
     '## Common parameters',
     common.join('\n'),
     '## Routes for data',
-    ...routes.flatMap((route) => formatRoute(route, common)),
+    ...routes.flatMap((route, i) => formatRoute(route, common, routes[i - 1])),
     '## Routes for operators',
     formatTable(['route', 'purpose', 'parameters'], rows)
   ].join('\n\n')
 }
 
-function formatRoute(route: Endpoint, common: readonly string[]): string[] {
+function formatRoute(route: Endpoint, common: readonly string[], previous?: Endpoint): string[] {
   const { body, responses } = route
-  const parameters = parametersOf(route)
-  const own = parameters.filter(({ item }) => !common.includes(item))
-  const shared = namesOf(parameters.filter((parameter) => !own.includes(parameter)))
+  const before = previous === undefined ? [] : parametersOf(previous).map(({ item }) => item)
+  const {
+    own = [],
+    shared = [],
+    repeated = []
+  } = Object.groupBy(parametersOf(route), ({ item }) => {
+    if (common.includes(item)) return 'shared'
+    return before.includes(item) ? 'repeated' : 'own'
+  })
   const errors = route.errors.filter((error) => !COMMON_ERRORS.test(error))
   const items = [
     ...own.map(({ item }) => item),
     body?.type === 'bytes' ? `- Body: ${body.description}` : '',
-    shared === '' ? '' : `- Also takes ${shared}.`,
+    repeated.length > 0 ? `- ${repeated.map(({ name }) => code(name)).join(', ')}: as above.` : '',
+    namesOf(shared) === '' ? '' : `- Also takes ${namesOf(shared)}.`,
     ...Object.entries(responses).map(([status, response]) => {
       const fields = Object.keys((response.content?.[1] as Schema | undefined)?.properties ?? {})
       const list = fields.length > 0 ? ` Fields: ${fields.map(code).join(', ')}.` : ''

@@ -45,6 +45,13 @@ const TOPICS: Readonly<Record<string, RegExp>> = {
   Security: /^(tls|auth|audit|peers_refused)/,
   'Queues and Redis': /^(queue|redis)/
 }
+/** Metrics that help only to debug KeyMesh itself. The page names them without their help. */
+const INTERNAL_METRICS = [
+  /^(gateway|overlay|flush|peer_(?!links)|read_round|follower_reads|map_epoch|http_direct)/,
+  /^(input|output)_(?!waits)|^(http_)?requests_(inside|waiting|limit)/,
+  /^raft_(term|commit|apply|entr|persist)|^log_(segments|written|moved)/,
+  /^transactions_(one|recovered|pushed)|^transaction_(records|intents|read)/
+]
 /** The help of arguments and options that the synopsis or the top of the page already explains. */
 const EXPLAINED =
   /^the (name|id) of the [\w ]+$|^the key, |^the new value$| as unpadded base64|^print results and/
@@ -55,6 +62,9 @@ const PAGES: Readonly<Record<string, string>> = {
   status: 'monitoring.md#health',
   backup: 'backup.md#backing-up',
   restore: 'backup.md#restoring',
+  undo: 'history.md#reverting-only-the-mistake',
+  standby: 'standby.md',
+  copy: 'edge-sites.md',
   export: 'import-and-export.md',
   import: 'import-and-export.md',
   queue: 'queue.md',
@@ -155,7 +165,11 @@ export function regenerate(page: string): string {
 function formatMetrics(): string {
   const dashboard = readFileSync('cluster/deploy/keymesh.grafana.json', 'utf8')
   const primary = METRICS.filter(({ name }) => new RegExp(`${name}(_bucket)?\\b`).test(dashboard))
-  const topics = Map.groupBy(METRICS, ({ name }) => {
+  const internal = METRICS.filter(({ name }) =>
+    INTERNAL_METRICS.some((pattern) => pattern.test(name.replace('keymesh_', '')))
+  )
+  const explained = METRICS.filter((metric) => !internal.includes(metric))
+  const topics = Map.groupBy(explained, ({ name }) => {
     const rest = name.replace('keymesh_', '')
     return Object.entries(TOPICS).find(([, pattern]) => pattern.test(rest))?.[0] ?? 'Cluster'
   })
@@ -164,7 +178,10 @@ function formatMetrics(): string {
     ...['Cluster', ...Object.keys(TOPICS)].flatMap((topic) => [
       `## ${topic}`,
       formatList((topics.get(topic) ?? []).map(metricItem))
-    ])
+    ]),
+    '## Internals',
+    'These help to debug KeyMesh itself, and `/metrics` describes each: ' +
+      `${internal.map(({ name }) => code(name)).join(', ')}.`
   ].join('\n\n')
 }
 

@@ -144,7 +144,7 @@ test('the rates of the README are those of the plot', () => {
 
 test('the metrics that the manual names exist', () => {
   const reference = readFileSync('docs/reference/metrics.md', 'utf8')
-  const metrics = findAll(/^- `(keymesh_\w+)/gm, reference)
+  const metrics = findAll(/`(keymesh_\w+)/g, reference.slice(reference.indexOf('\n## ')))
   const named = findAll(/\b(keymesh_\w+?)(?:_bucket)?\b(?!\*)/g)
   expect(named.filter((name) => !metrics.includes(name))).toEqual([])
 })

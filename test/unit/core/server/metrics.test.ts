@@ -23,7 +23,8 @@ const ALL: readonly Pick<Metric<never>, 'name' | 'type' | 'labels' | 'help'>[] =
 ]
 
 test('docs/reference/metrics.md lists exactly the existing metrics', () => {
-  const items = readFileSync('docs/reference/metrics.md', 'utf8').matchAll(/^- `(keymesh_\w+)/gm)
+  const page = readFileSync('docs/reference/metrics.md', 'utf8')
+  const items = page.slice(page.indexOf('\n## ')).matchAll(/`(keymesh_\w+)/g)
   expect([...items].map(([, name]) => name).sort()).toEqual(ALL.map(({ name }) => name).sort())
 })
 
