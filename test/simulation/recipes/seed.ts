@@ -1,5 +1,3 @@
-import { groupsByLog } from '../../../src/base/protocol/cluster/log-placement.ts'
-import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
 import { runtimeOf } from '../../../src/client/calls/runtime.ts'
 import { openClient } from '../../../src/testing/cluster.ts'
@@ -9,24 +7,17 @@ import { addressOf } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
+import { type LogChanges, splitAndMerge } from '../faults/logs.ts'
 import { Swarm } from '../faults/swarm.ts'
 import { awaitRecovery } from '../harness/liveness.ts'
 import { drawShape, type Shape } from '../harness/shape.ts'
-import { newestMap } from '../invariants/placement.ts'
 import { type RecipeCounts, RecipeWorkload } from './workload.ts'
 
 const CHAOS_MS = 15_000
 /** Some faults leave no time for any work, so the applications go on after them. */
 const CALM_MS = 2_000
-const LOG_CHANGE_MS_MAX = 8_000
 const APPLICATIONS = 4
 const CALL_TIMEOUT_MS = 2_000
-
-/** How often the number of logs rose and fell while the applications ran. */
-interface LogChanges {
-  splits: number
-  merges: number
-}
 
 interface Application {
   readonly client: SimulatedClient
@@ -48,7 +39,6 @@ class RecipeRun {
   readonly #runtime: Runtime
   readonly #workload: RecipeWorkload
   readonly #applications: Application[] = []
-  readonly #logChanges: LogChanges = { splits: 0, merges: 0 }
   #started = 0
 
   constructor(sim: Simulator) {
@@ -71,7 +61,7 @@ class RecipeRun {
     swarm.upgrades.disable()
     cluster.boot()
     cluster.runTo(20_000, () => cluster.isHealthy)
-    await this.#scheduler.run(async () => {
+    const logChanges = await this.#scheduler.run(async () => {
       for (let i = 0; i < APPLICATIONS; i++) this.#applications.push(this.#startApplication())
       swarm.start()
       await this.#disturbApplications()
@@ -80,15 +70,16 @@ class RecipeRun {
       awaitRecovery(cluster, this.#shape.limits)
       const { kv } = this.#connect()
       await this.#runtime.sleep(CALM_MS)
-      await this.#splitAndMerge()
+      const changes = await splitAndMerge(cluster, this.#runtime, this.#shape.partitions)
       await this.#workload.checkJobs(kv)
       await this.#workload.checkRegistry(kv, () => this.#loseMajority())
       await this.#workload.checkLeaders(kv)
+      return changes
     })
     cluster.invariants.checkDurable()
     const [malformed] = cluster.network.malformed
     if (malformed !== undefined) throw new Violation(`a node could not read a frame: ${malformed}`)
-    return { ...this.#workload.counts, ...this.#logChanges }
+    return { ...this.#workload.counts, ...logChanges }
   }
 
   #connect(): Application {
@@ -127,32 +118,6 @@ class RecipeRun {
       }
     }
     await Promise.all(faults)
-  }
-
-  /**
-   * Logs seldom split or merge while nodes keep failing, so this asks again afterwards. Partitions
-   * that are on different nodes cannot merge.
-   */
-  async #splitAndMerge(): Promise<void> {
-    const { sleep, monotonic } = this.#runtime
-    const { partitions } = this.#shape
-    const count = (): number => {
-      const map = newestMap(this.#cluster)
-      return [...(map ? groupsByLog(map).keys() : [])].filter((log) => log !== SYSTEM_GROUP).length
-    }
-    for (const logs of count() === partitions ? [1, partitions] : [partitions, 1]) {
-      const before = count()
-      const change = { type: 'set', settings: { logs } } as const
-      const operation = { type: 'change-cluster', change } as const
-      this.#cluster.clients[0]?.call(
-        { kind: 'mutate', group: SYSTEM_GROUP, operation },
-        5_000,
-        () => {}
-      )
-      const deadline = monotonic() + LOG_CHANGE_MS_MAX
-      while (count() !== logs && monotonic() < deadline) await sleep(100)
-      if (count() !== before) this.#logChanges[count() > before ? 'splits' : 'merges']++
-    }
   }
 
   /** The outage is longer than the TTL of the registry. */
