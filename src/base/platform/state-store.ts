@@ -30,6 +30,8 @@ export interface KeyRange {
    * ignore this hint.
    */
   readonly isHeadEnough?: ((head: Uint8Array) => boolean) | undefined
+  /** The store may return empty values. The keys may be views, as with `isAscii`. */
+  readonly areKeysEnough?: boolean | undefined
 }
 
 /** The head of a value is this many of its first bytes, followed by bytes without a meaning. */

@@ -103,7 +103,7 @@ function readStored(
   options: RangeOptions,
   done: RangeCallback
 ): void {
-  const { range, project } = options
+  const { range } = options
   const { reverse = false } = range
   const order = reverse ? descending : ascending
   const unflushed = firstChanges(group, options)
@@ -131,9 +131,9 @@ function readStored(
       // That follows a page which has waited for its values. A short result is still right.
       const lastRead = entries.at(-1)?.[0]
       if (fault instanceof ViewExpired && lastRead !== undefined) return end(lastRead)
-      const problem = checkPage(group, fault, found)
+      const problem = checkPage(group, fault, found, range)
       if (problem !== undefined) return fail(problem)
-      for (const entry of found) entries.push(takeEntry(entry, budget, project))
+      for (const entry of found) entries.push(takeEntry(entry, budget, options))
       const last = isLastPage(found, pageLimit) ? undefined : found.at(-1)?.[0]
       if (last === undefined) end(lastChanged)
       else if (budget.nextRows === 0 || pageCount === CONSECUTIVE_PAGES_MAX) end(subKeyOf(last))
@@ -146,10 +146,10 @@ function readStored(
 function takeEntry(
   [key, value, verified]: PageEntry,
   budget: ReadBudget,
-  project: RangeOptions['project']
+  { range, project }: RangeOptions
 ): RangePage['entries'][number] {
   // Copy the key, because the store's separate buffer for each key is expensive to keep.
-  const subKey = transientSlab.copy(subKeyOf(key))
+  const subKey = range.areKeysEnough ? subKeyOf(key) : transientSlab.copy(subKeyOf(key))
   budget.count(subKey, value)
   budget.hasLargeValues ||= verified === 'head'
   return [subKey, project?.(value) ?? value]
@@ -203,11 +203,14 @@ function changeOf(
 function checkPage(
   group: GroupCache,
   fault: DiskFault | undefined,
-  entries: readonly PageEntry[]
+  entries: readonly PageEntry[],
+  { areKeysEnough }: KeyRange
 ): DiskFault | undefined {
   if (fault !== undefined) return fault instanceof StateDamaged ? group.reportDamage(fault) : fault
+  // A key without its value is covered only by the store's own checksums.
   const bad = entries.find(
-    ([key, value, verified]) => !verified && !group.isIntact(subKeyOf(key), value)
+    ([key, value, verified]) =>
+      !verified && !(areKeysEnough && value.length === 0) && !group.isIntact(subKeyOf(key), value)
   )
   return bad && group.reportBadRow(subKeyOf(bad[0]))
 }
@@ -237,13 +240,14 @@ export function readAll(
 
 /** Adds the group's prefix to the keys of `range`. */
 function storedRange(group: GroupCache, range: KeyRange, changes: readonly Change[]): KeyRange {
-  const { gte, lt, reverse = false, skip, isHeadEnough } = range
+  const { gte, lt, reverse = false, skip, isHeadEnough, areKeysEnough } = range
   const { prefix } = group
   const stored = {
     gte: stateKey(prefix, gte).slice(),
     lt: stateKey(prefix, lt).slice(),
     reverse,
-    isHeadEnough
+    isHeadEnough,
+    areKeysEnough
   }
   if (skip === undefined) return stored
   return {

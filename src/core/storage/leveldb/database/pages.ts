@@ -1,7 +1,7 @@
 import type { ClassicLevel, Iterator, IteratorOptions } from 'classic-level'
 import { errorCode } from '../../../../base/platform/errors.ts'
 import { isLastPage, type KeyRange, PAGE_BYTES } from '../../../../base/platform/state-store.ts'
-import { compareBytes, toPlainBytes } from '../../../../base/protocol/bytes.ts'
+import { compareBytes, NO_BYTES, toPlainBytes } from '../../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../../base/protocol/encoding/slab.ts'
 import { keyText } from '../../structures/key-text.ts'
 import { withoutMarker } from './empty-values.ts'
@@ -27,6 +27,7 @@ interface NativeIterator {
 
 /** The rows that a page of up to 1,024 fetches in one turn of the event loop. */
 const ROWS_PER_TURN = 128
+const KEYS_PER_TURN = 1_024
 const TURNS_PER_PAGE_MAX = 8
 /** How many rows to read after a seek. If the second one is skipped, the iterator seeks again. */
 const PROBE_ROWS = 2
@@ -86,13 +87,13 @@ const isAscii = (key: Uint8Array): boolean => key.every((byte) => byte < 0x80)
 
 /** Reads a page as `StateView.page` defines it. */
 export async function readPage(level: Level, range: KeyRange, limit: number): Promise<Entry[]> {
-  const { gte, lt, reverse = false, skip } = range
-  const ascii =
-    range.isAscii && isAscii(gte) && isAscii(lt) && (await readAscii(level, range, limit))
+  const { gte, lt, reverse = false, skip, areKeysEnough } = range
+  const mayBeAscii = (range.isAscii || areKeysEnough) && isAscii(gte) && isAscii(lt)
+  const ascii = mayBeAscii && (await readAscii(level, range, limit))
   if (ascii) return ascii
   return await iterate(
     level,
-    { gte, lt, reverse },
+    { gte, lt, reverse, values: !areKeysEnough || skip !== undefined },
     (key) => key,
     (iterator, entries) =>
       skip === undefined
@@ -121,16 +122,17 @@ async function readAscii(
     allBits |= bits
     return bytes
   }
-  const { gte, lt, reverse = false } = range
+  const { gte, lt, reverse = false, areKeysEnough } = range
   const options = {
     gte: keyText(gte),
     lt: keyText(lt),
     reverse,
+    values: !areKeysEnough,
     keyEncoding: 'utf8',
     valueEncoding: 'utf8'
   }
   const page =
-    limit <= ROWS_PER_TURN
+    limit <= (areKeysEnough ? KEYS_PER_TURN : ROWS_PER_TURN)
       ? await readAtOnce(level, { ...options, limit }, toBytes)
       : await iterate<string>(level, options, keyText, (iterator, entries) =>
           readRows(iterator, limit, entries, toBytes)
@@ -242,7 +244,7 @@ function addRows<Field extends Uint8Array | string>(
   let bytes = bytesBefore
   for (const [key, value] of rows) {
     if (bytes >= PAGE_BYTES) break
-    const entry = [toBytes(key), withoutMarker(toBytes(value))] as const
+    const entry = [toBytes(key), value ? withoutMarker(toBytes(value)) : NO_BYTES] as const
     entries.push(entry)
     bytes += key.length + entry[1].length
   }

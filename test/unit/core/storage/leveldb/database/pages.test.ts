@@ -42,6 +42,7 @@ async function keysOf(range: KeyRange, limit: number): Promise<string> {
 describe.each([
   { page: 'the last page', range: ALL, limit: 9, valueBytes: 1 },
   { page: 'a full page', range: ALL, limit: 3, valueBytes: 1 },
+  { page: 'a page of keys', range: { ...ALL, areKeysEnough: true }, limit: 300, valueBytes: 1 },
   { page: 'a page of ASCII rows', range: { ...ALL, isAscii: true }, limit: 3, valueBytes: 1 },
   {
     page: 'a page of large ASCII rows',
@@ -90,6 +91,16 @@ test.each([[[0, 0x7f]], [[0xc3, 0xa4]], [[0xff]], [[0xef, 0xbb, 0xbf]]])(
     expect(await read({ gte: key })).toEqual(rows.slice(1))
     expect(await read({ lt: key })).toEqual(rows.slice(0, 1))
     expect(await read({ reverse: true })).toEqual(rows.toReversed())
+  }
+)
+
+test.each([[[0, 0x7f]], [[0xc3, 0xa4]], [[0xff]]])(
+  'the hint `areKeysEnough` leaves out the values, and keeps a key with the bytes %j',
+  async (bytes) => {
+    const keys = [utf8('a'), Uint8Array.of(0x62, ...bytes), utf8('c')]
+    await database.write(keys.map((key) => ({ key, value: Uint8Array.of(0xff) })))
+    const page = await database.read((readPage) => readPage({ ...ALL, areKeysEnough: true }, 9))
+    expect(page).toEqual(keys.map((key) => [key, utf8('')]))
   }
 )
 
