@@ -123,7 +123,7 @@ class LiveMirror<V> implements Mirror<V> {
     this.#signal?.addEventListener('abort', this.#onAbort, { once: true })
     this.#client.watches.add(this.#registration)
     this.#stopTimeout = this.#client.context.timers.after(this.#timeoutMs, () => {
-      const cause = this.#watcher.restarts.lastProblem?.message ?? 'use a longer timeout'
+      const cause = this.#watcher.attempts.lastProblem?.message ?? 'use a longer timeout'
       const message = `the mirror was not loaded within ${this.#timeoutMs} ms; ${cause}`
       this.#fail(errorOf(failure('timeout', message)))
     })
@@ -136,7 +136,7 @@ class LiveMirror<V> implements Mirror<V> {
   }
 
   get staleness(): number {
-    return this.#ended === undefined ? this.#watcher.restarts.staleness : Number.POSITIVE_INFINITY
+    return this.#ended === undefined ? this.#watcher.attempts.staleness : Number.POSITIVE_INFINITY
   }
 
   get<T extends V = V>(key: Key): T | undefined {

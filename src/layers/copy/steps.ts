@@ -81,8 +81,8 @@ export async function* stepsOf(source: Endpoint, query: StepQuery): AsyncGenerat
 }
 
 /** If the source refuses a feed that it has served, a new attempt finds the cause. */
-const failureOf = ({ restarts }: ChangeFeed, failed: Failure): Failure =>
-  restarts.hasStarted && failed.code === 'invalid_argument' ? LOST_POSITION : failed
+const failureOf = ({ attempts }: ChangeFeed, failed: Failure): Failure =>
+  attempts.hasStarted && failed.code === 'invalid_argument' ? LOST_POSITION : failed
 
 function placeOf({ map }: Endpoint, { changes, stamp }: FeedItem): Step['lastChange'] {
   const last = changes.at(-1)

@@ -120,14 +120,14 @@ export class RowFeed {
   }
 
   get staleness(): number {
-    return Math.max(0, ...this.#ranges.map(({ source }) => source.restarts.staleness))
+    return Math.max(0, ...this.#ranges.map(({ source }) => source.attempts.staleness))
   }
 
   subscribe(subscriber: Subscriber): void {
     if (this.#subscribers.add(subscriber).size > 1) return
     this.#client.watches.add(this.#registration)
     // A source that fails at once closes the others.
-    for (const { source } of this.#ranges) if (!source.restarts.isClosed) source.start()
+    for (const { source } of this.#ranges) if (!source.attempts.isClosed) source.start()
     if (this.isStarted) this.#onStarted()
   }
 
@@ -348,6 +348,6 @@ export class RowFeed {
 }
 
 const watcherOf = ({ source }: FollowedRange) =>
-  source instanceof InitialWatcher ? source.watcher : undefined
+  source instanceof InitialWatcher ? source.attempts.current?.reader : undefined
 
 const overlap = (a: KeySpan, b: KeySpan): boolean => isWithin(a.start, b) || isWithin(b.start, a)

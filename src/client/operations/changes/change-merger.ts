@@ -61,6 +61,7 @@ export interface MergeSpec
  * buffer that overflows drops its highest stamps, which are read again when their turn has come.
  */
 export class ChangeMerger {
+  failure: Failure | undefined
   readonly #context: WatchContext
   readonly #spec: MergeSpec
   readonly #onReadable: () => void
@@ -68,7 +69,6 @@ export class ChangeMerger {
   readonly #bufferBytes: number
   #poller: WatchPoller | undefined
   #partitions: readonly WatchedPartition[] = []
-  #failure: Failure | undefined
   /** All changes up to this stamp have been taken or are in the buffer. */
   #closed = 0
   /** The groups are asked to close up to this stamp. */
@@ -92,10 +92,6 @@ export class ChangeMerger {
       spec.bufferBytes ?? Math.max(BUFFER_BYTES_MIN, BUFFER_BYTES_PER_GROUP * spec.groups.length)
     this.#target = spec.upTo ?? spec.since
     this.#advancedAt = context.clock.monotonic()
-  }
-
-  get failure(): Failure | undefined {
-    return this.#failure
   }
 
   get bufferedBytes(): number {
@@ -221,13 +217,13 @@ export class ChangeMerger {
   }
 
   #fail(failed: Failure): void {
-    this.#failure = failed
+    this.failure = failed
     this.#onReadable()
   }
 
   #onReply(): void {
     // The group that has failed may be closed beyond its last change in the buffer.
-    if (this.#failure !== undefined) return
+    if (this.failure !== undefined) return
     const bytesMax = OVERFLOW_FACTOR * this.#bufferBytes
     if (this.#buffer.bytes > bytesMax)
       this.#keptUpTo = Math.min(this.#keptUpTo, this.#buffer.truncate(bytesMax / 2))

@@ -1,13 +1,12 @@
-import type { Cancel } from '../../../base/platform/clock.ts'
-import { spawn } from '../../../base/platform/coroutine.ts'
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { fetchRange } from '../moments/history-range.ts'
 import { nameOfKey } from '../transactions/transaction-steps.ts'
+import { type Items, type LoadHost, until } from '../watches/attempts.ts'
 import {
-  type LoadHandlers,
   type LoadSpec,
   RangeLoader,
   ROUND_BYTES,
@@ -25,9 +24,8 @@ interface Chunk {
   readonly start: UnreadKeys
   readonly entries: Map<string, WatchedChange>
   readonly groups: Set<GroupId>
-  bytes: number
-  /** No change that the scan has seen is above this stamp. Infinity while it is being read. */
-  end?: Stamp | undefined
+  /** No change that the scan has seen is above this stamp. Infinity until it has been read. */
+  end: Stamp
 }
 
 /**
@@ -39,95 +37,65 @@ interface Chunk {
  * may therefore be taken while a page is in flight.
  */
 export class FeedLoad {
+  bufferedBytes = 0
   readonly #context: WatchContext
   readonly #spec: FeedLoadSpec
   readonly #merger: ChangeMerger
-  readonly #handlers: LoadHandlers
+  readonly #host: LoadHost
   readonly #loader: RangeLoader
-  #chunk: Chunk
-  #stopRead: Cancel = () => {}
 
-  constructor(
-    context: WatchContext,
-    spec: FeedLoadSpec,
-    merger: ChangeMerger,
-    handlers: LoadHandlers
-  ) {
+  constructor(context: WatchContext, spec: FeedLoadSpec, merger: ChangeMerger, host: LoadHost) {
     this.#context = context
     this.#spec = spec
     this.#merger = merger
-    this.#handlers = handlers
-    this.#loader = new RangeLoader(context, spec, handlers)
-    this.#chunk = this.#nextChunk()
+    this.#host = host
+    this.#loader = new RangeLoader(context, spec, host)
   }
 
-  get bufferedBytes(): number {
-    return this.#chunk.bytes
+  *batches(): Items<WatchedChange[]> {
+    while (this.#loader.unread.size > 0) {
+      const start = new Map(this.#loader.unread)
+      const chunk: Chunk = { start, entries: new Map(), groups: new Set(), end: Infinity }
+      while (this.#loader.unread.size > 0 && this.bufferedBytes < ROUND_BYTES)
+        yield* this.#host.wait(this.#scan(chunk))
+      const takeNews = () => this.#takeNews(chunk)
+      yield* this.#host.wait(this.#readEnd(chunk), takeNews)
+      yield* until(() => this.#merger.stamp >= chunk.end, takeNews)
+      while (chunk.entries.size > 0) yield takeBatch(chunk.entries)
+      this.bufferedBytes = 0
+    }
   }
 
-  get isComplete(): boolean {
-    return this.#chunk.start.size === 0
-  }
-
-  /** Returns the next batch, which is empty if the load is complete or has to wait. */
-  take(): WatchedChange[] {
-    while (!this.isComplete) {
-      const { end } = this.#chunk
-      if (end === undefined) {
-        this.#readChunk()
-        break
+  #scan(chunk: Chunk): Coroutine {
+    return this.#loader.scan((group, entries) => {
+      chunk.groups.add(group)
+      for (const entry of entries) {
+        chunk.entries.set(nameOfKey(entry.key), entry)
+        this.bufferedBytes += sizeOf(entry)
       }
-      const hasPassed = this.#merger.stamp >= end
-      const taken = hasPassed ? this.#takeEntries() : this.#merger.take()
-      const batch = hasPassed ? taken : taken.filter((change) => !this.#absorb(change))
-      if (batch.length > 0) return batch
-      if (hasPassed) this.#chunk = this.#nextChunk()
-      else if (taken.length === 0) break
-    }
-    return []
-  }
-
-  close(): void {
-    this.#stopRead()
-    this.#loader.close()
-  }
-
-  #nextChunk(): Chunk {
-    return { start: new Map(this.#loader.unread), entries: new Map(), groups: new Set(), bytes: 0 }
-  }
-
-  #readChunk(): void {
-    const chunk = this.#chunk
-    const { isScanning, isPaused, unread } = this.#loader
-    if (isScanning || isPaused) return
-    if (unread.size === 0 || chunk.bytes >= ROUND_BYTES) this.#readEnd(chunk)
-    else {
-      this.#loader.scan((group, entries) => {
-        chunk.groups.add(group)
-        for (const entry of entries) {
-          chunk.entries.set(nameOfKey(entry.key), entry)
-          chunk.bytes += sizeOf(entry)
-        }
-      })
-    }
-  }
-
-  #readEnd(chunk: Chunk): void {
-    chunk.end = Infinity
-    const query = { ...this.#spec, groups: [...chunk.groups] }
-    this.#stopRead = spawn(fetchRange(this.#context, query), (outcome) => {
-      chunk.end = outcome.ok ? outcome.range.now : undefined
-      if (!outcome.ok) return this.#loader.fail(outcome.failure)
-      this.#merger.closeUpTo(outcome.range.now)
-      this.#handlers.onProgress()
     })
   }
 
-  /**
-   * Returns false if the key belongs to an earlier chunk, so that the consumer needs the change.
-   */
-  #absorb(change: WatchedChange): boolean {
-    const { start, entries } = this.#chunk
+  *#readEnd(chunk: Chunk): Coroutine {
+    const query = { ...this.#spec, groups: [...chunk.groups] }
+    const { range } = yield* this.#loader.retry(() => fetchRange(this.#context, query))
+    chunk.end = range.now
+    this.#merger.closeUpTo(range.now)
+  }
+
+  /** Applies the feed to the chunk, up to its end. Returns the changes of earlier chunks. */
+  #takeNews(chunk: Chunk): WatchedChange[] | undefined {
+    while (this.#merger.stamp < chunk.end) {
+      const taken = this.#merger.take()
+      if (taken.length === 0) break
+      const news = taken.filter((change) => !this.#absorb(chunk, change))
+      if (news.length > 0) return news
+    }
+    return undefined
+  }
+
+  /** False if the key belongs to an earlier chunk, so that the consumer needs the change. */
+  #absorb({ start, entries }: Chunk, change: WatchedChange): boolean {
     if (!this.#loader.isUnread(change.key, start)) return false
     if (this.#loader.isUnread(change.key)) return true
     const { previous: _previous, previousLost: _lost, stamp: _stamp, ...entry } = change
@@ -135,17 +103,16 @@ export class FeedLoad {
     else entries.set(nameOfKey(entry.key), entry)
     return true
   }
+}
 
-  #takeEntries(): WatchedChange[] {
-    const { entries } = this.#chunk
-    const batch: WatchedChange[] = []
-    let bytes = 0
-    for (const [name, entry] of entries) {
-      bytes += sizeOf(entry)
-      if (batch.length === BATCH_CHANGES_MAX || (batch.length > 0 && bytes > BATCH_BYTES_MAX)) break
-      batch.push(entry)
-      entries.delete(name)
-    }
-    return batch
+function takeBatch(entries: Chunk['entries']): WatchedChange[] {
+  const batch: WatchedChange[] = []
+  let bytes = 0
+  for (const [name, entry] of entries) {
+    bytes += sizeOf(entry)
+    if (batch.length === BATCH_CHANGES_MAX || (batch.length > 0 && bytes > BATCH_BYTES_MAX)) break
+    batch.push(entry)
+    entries.delete(name)
   }
+  return batch
 }

@@ -13,23 +13,17 @@ const RESTORED = failure(
     'changes; read the keys again, as the option initial does'
 )
 
-interface ForeignCursor {
-  /** The tag of the cluster that wrote the cursor. */
-  readonly tag: string
-  /** Any partition. Each of them knows the restores. */
-  readonly group: GroupId
-  readonly timeoutMs: number
-}
-
 /**
- * Finds the failure for a watch or feed that is to resume from the cursor of another cluster:
- * `compacted` if a backup of that cluster was restored here, and otherwise `invalid_argument`.
+ * Finds the failure for a watch or feed that is to resume from a cursor with another cluster's
+ * `tag`: `compacted` if a backup of that cluster was restored here, otherwise `invalid_argument`.
  */
 export function* refuseForeignCursor(
   context: Pick<CallContext, 'call'>,
-  { tag, group, timeoutMs }: ForeignCursor
+  tag: string,
+  { groups, timeoutMs }: { readonly groups: readonly GroupId[]; readonly timeoutMs: number }
 ): Coroutine<Failure> {
-  const operation = { kind: 'restore-sources', group } as const
+  // Each partition knows the restores.
+  const operation = { kind: 'restore-sources', group: groups[0] as GroupId } as const
   const outcome = yield* request(context, operation, { timeoutMs })
   const isRestored = outcome.ok && outcome.clusters.some((source) => source.startsWith(tag))
   return isRestored ? RESTORED : FOREIGN

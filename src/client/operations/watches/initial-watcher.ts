@@ -1,12 +1,11 @@
-import type { Cancel } from '../../../base/platform/clock.ts'
-import { spawn } from '../../../base/platform/coroutine.ts'
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import { knownMap } from '../first-map.ts'
+import { type Attempt, Attempts, type Items, type RestartSpec } from './attempts.ts'
 import type { LoadSpec } from './range-loader.ts'
-import { type RestartSpec, Restarts } from './restarts.ts'
 import type { WatchContext } from './watch-context.ts'
 import { foreignTagOf } from './watch-cursor.ts'
-import { WatchLoad } from './watch-load.ts'
+import { loadWatch } from './watch-load.ts'
 import { type PollSender, sendOnce } from './watch-polls.ts'
 import { Watcher, type WatchItem, type WatchSpec } from './watcher.ts'
 
@@ -37,161 +36,85 @@ export function openWatch(
   return new (spec.initial ? InitialWatcher : Watcher)(context, spec, onReadable)
 }
 
-type State =
-  /** There is no watcher: before the start, before a reload, and after the end. */
-  | { readonly type: 'idle' }
-  | { readonly type: 'starting' | 'resuming' | 'following'; readonly watcher: Watcher }
-  | { readonly type: 'loading'; readonly watcher: Watcher; readonly load: WatchLoad | undefined }
-
 /** A watch that begins with the current keys, and loads them again if it has lost its position. */
 export class InitialWatcher implements OpenWatch {
-  readonly restarts: Restarts
+  readonly attempts: Attempts<OpenWatchItem, Watcher>
   readonly #context: WatchContext
   readonly #spec: OpenWatchSpec
-  readonly #onReadable: () => void
-  #state: State = { type: 'idle' }
-  #stopStart: Cancel = () => {}
-  #isTaking = false
-  #mustLookAgain = false
 
   /** `onReadable` signals that an item or a failure may be available. */
   constructor(context: WatchContext, spec: OpenWatchSpec, onReadable: () => void) {
     this.#context = context
     this.#spec = spec
-    this.#onReadable = onReadable
-    this.restarts = new Restarts(context, spec, {
-      restart: () => this.#watch(undefined),
-      onLost: () => {
-        if (this.#state.type === 'following') this.restarts.scheduleProgress()
-        this.#leave()
-      },
-      staleness: () =>
-        this.#state.type === 'following' ? this.#state.watcher.staleness : undefined,
-      onProgressDue: this.#notify
-    })
+    const source = { open: () => this.#open(), progress: () => this.#progress(), onReadable }
+    this.attempts = new Attempts(context, spec, source)
   }
 
   /** Undefined until `take` has returned all items. */
   get failure(): Failure | undefined {
-    return this.restarts.failure
-  }
-
-  get watcher(): Pick<Watcher, 'startedAt' | 'positions'> | undefined {
-    return this.#state.type === 'idle' ? undefined : this.#state.watcher
+    return this.attempts.failure
   }
 
   start(): void {
-    const { from = NO_CURSOR, timeoutMs } = this.#spec
-    if (from === NO_CURSOR) return this.#watch(undefined)
-    this.#stopStart = spawn(knownMap(this.#context, timeoutMs), (known) => {
-      if (!known.ok) {
-        this.restarts.onLost(known.failure)
-        return this.#notify()
-      }
-      // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
-      const scope = { clusterId: known.map.clusterId, partitions: known.map.settings.partitions }
-      this.#watch(foreignTagOf(from, scope) === undefined ? from : undefined)
-    })
+    this.attempts.start()
   }
 
   /** The changes of one command are available together, so a reader that takes all splits none. */
   take(): OpenWatchItem | undefined {
-    let item: OpenWatchItem | undefined
-    this.#isTaking = true
-    do {
-      this.#mustLookAgain = false
-      item = this.#next()
-    } while (item === undefined && this.#mustLookAgain)
-    this.#isTaking = false
-    if (item !== undefined || !this.restarts.isProgressDue) return item
-    this.restarts.scheduleProgress()
-    return { type: 'progress', cursor: NO_CURSOR, staleness: this.restarts.staleness }
+    return this.attempts.take()
   }
 
   close(): void {
-    this.restarts.close()
-    this.#stopStart()
-    this.#leave()
+    this.attempts.close()
   }
 
-  #next(): OpenWatchItem | undefined {
-    const state = this.#state
-    if (state.type === 'idle') return undefined
-    const { watcher } = state
-    if (state.type === 'loading') return this.#nextOfLoad(watcher, state.load)
-    const item = watcher.take()
-    if (item === undefined) {
-      if (watcher.failure !== undefined) this.restarts.onLost(watcher.failure)
-      return undefined
+  *#open(): Coroutine<Attempt<OpenWatchItem, Watcher> | Failure> {
+    const { attempts } = this
+    const { from = NO_CURSOR, timeoutMs } = this.#spec
+    // Only the first attempt resumes from the cursor.
+    attempts.mustLoad = from === NO_CURSOR || attempts.lastProblem !== undefined
+    if (!attempts.mustLoad) {
+      const known = yield* knownMap(this.#context, timeoutMs)
+      if (!known.ok) return known.failure
+      // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
+      const scope = { clusterId: known.map.clusterId, partitions: known.map.settings.partitions }
+      attempts.mustLoad = foreignTagOf(from, scope) !== undefined
     }
-    this.restarts.hasStarted = true
-    if (state.type === 'starting') return this.#beginLoad(watcher)
-    if (state.type === 'resuming') this.#state = { type: 'following', watcher }
-    return item
+    const own = { from: attempts.mustLoad ? undefined : from, sendPoll: this.#sendPoll }
+    const watcher = new Watcher(this.#context, { ...this.#spec, ...own }, attempts.notify)
+    return { reader: watcher, items: this.#items(watcher) }
   }
 
-  #beginLoad(watcher: Watcher): OpenWatchItem {
-    const onFailure = (failed: Failure): void => {
-      this.restarts.onLoadFailure(failed)
-      this.#notify()
+  *#items(watcher: Watcher): Items<OpenWatchItem> {
+    let first: OpenWatchItem | undefined = watcher.take()
+    for (; first === undefined; first = watcher.take()) yield
+    if (this.attempts.mustLoad) {
+      this.attempts.scheduleProgress()
+      yield { type: 'reset', cursor: NO_CURSOR }
+      if (this.#spec.initial !== 'empty')
+        for (const change of loadWatch(this.#context, this.#spec, watcher, this.attempts))
+          yield change && { type: 'change', change, cursor: NO_CURSOR }
+      first = { type: 'synced', cursor: watcher.cursor }
     }
-    const load =
-      this.#spec.initial === 'empty'
-        ? undefined
-        : new WatchLoad(this.#context, this.#spec, { onProgress: this.#notify, onFailure })
-    this.#state = { type: 'loading', watcher, load }
-    this.restarts.scheduleProgress()
-    return { type: 'reset', cursor: NO_CURSOR }
+    this.attempts.follow()
+    yield first
+    for (;;) yield watcher.take()
   }
 
-  #nextOfLoad(watcher: Watcher, load: WatchLoad | undefined): OpenWatchItem | undefined {
-    if (load === undefined) return this.#endLoad(watcher)
-    const entry = load.takeEntry()
-    if (entry !== undefined) return { type: 'change', change: entry, cursor: NO_CURSOR }
-    if (load.isScanning) return undefined
-    for (let item = watcher.take(); item !== undefined; item = watcher.take()) {
-      if (item.type === 'change' && load.isNews(item.change)) return { ...item, cursor: NO_CURSOR }
-    }
-    if (watcher.failure !== undefined) this.restarts.onLost(watcher.failure)
-    else if (load.advance(watcher.positions)) return this.#endLoad(watcher)
-    return undefined
-  }
-
-  #endLoad(watcher: Watcher): OpenWatchItem {
-    this.#state = { type: 'following', watcher }
-    this.restarts.resetBackOff()
-    this.restarts.cancelProgress()
-    return { type: 'synced', cursor: watcher.cursor }
-  }
-
-  #watch(from: string | undefined): void {
-    const spec = { ...this.#spec, from, sendPoll: this.#sendPoll }
-    const watcher = new Watcher(this.#context, spec, this.#notify)
-    this.#state = { type: from === undefined ? 'starting' : 'resuming', watcher }
-    watcher.start()
+  /** For the times in which no watcher reports its own progress. */
+  #progress(): OpenWatchItem {
+    this.attempts.scheduleProgress()
+    return { type: 'progress', cursor: NO_CURSOR, staleness: this.attempts.staleness }
   }
 
   /** A load waits for positions, which advance without any change that the watcher would signal. */
   readonly #sendPoll: PollSender = (poll, send, done) => {
     const { sendPoll = sendOnce, initial } = this.#spec
-    const { type } = this.#state
-    const willLoad = initial !== 'empty' && (type === 'starting' || type === 'loading')
+    const willLoad = initial !== 'empty' && this.attempts.mustLoad
     if (!willLoad || poll.bytesMax === 0) return sendPoll(poll, send, done)
     return sendPoll({ ...poll, ...URGENT }, send, (outcome) => {
       done(outcome)
-      if (this.#state.type === 'loading') this.#notify()
+      if (this.attempts.mustLoad) this.attempts.notify()
     })
-  }
-
-  #leave(): void {
-    const state = this.#state
-    this.#state = { type: 'idle' }
-    if (state.type !== 'idle') state.watcher.close()
-    if (state.type === 'loading') state.load?.close()
-  }
-
-  readonly #notify = (): void => {
-    if (this.#isTaking) this.#mustLookAgain = true
-    else this.#onReadable()
   }
 }

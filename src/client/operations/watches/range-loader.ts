@@ -1,15 +1,22 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { spawn } from '../../../base/platform/coroutine.ts'
+import {
+  type Coroutine,
+  inParallel,
+  sleep,
+  spawn,
+  suspend
+} from '../../../base/platform/coroutine.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
+import type { Failure, OrFailure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
 import type { ScanEntry, ScanRequest } from '../../../base/protocol/reads/scan.ts'
 import type { WatchedChange, WatchPage } from '../../../base/protocol/reads/watch.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
-import type { CallFailure, CallOutcome, CallResults } from '../../routing/calls/types.ts'
+import type { CallOf, CallOutcome, CallResults, OnOutcome } from '../../routing/calls/types.ts'
 import { pagesOfGroups } from '../../routing/merged-scans.ts'
 import { entriesFor, fetchPage, MERGED_LIMIT_MAX } from '../scans/scan.ts'
+import type { LoadHost } from './attempts.ts'
 import type { WatchContext } from './watch-context.ts'
 import { type Sender, sendOnce } from './watch-polls.ts'
 import type { WatchSpec } from './watcher.ts'
@@ -31,35 +38,25 @@ export interface LoadSpec extends Pick<WatchSpec, 'span' | 'groupsOf' | 'timeout
   readonly details?: boolean
 }
 
-export interface LoadHandlers {
-  onProgress(): void
-  /** A request has failed. Unless the load is closed, it is sent again. */
-  onFailure(failed: Failure): void
-}
-
 /** The first key that has not been read, for each group that has one. */
 export type UnreadKeys = ReadonlyMap<GroupId, Uint8Array>
-type OnPages = (pages: readonly CallResults['scan'][] | CallFailure) => void
-type PageRequest = (timeoutMs: number, done: OnPages) => Cancel
-type OnEntries = (group: GroupId, entries: readonly WatchedChange[]) => void
+type PageRequest = CallOf<'scan' | 'merged-scan'>
+type OnPage = (group: GroupId, entries: readonly WatchedChange[]) => void
 
 /** Reads the first state of a watch or a feed in rounds of pages, and never reads ahead. */
 export class RangeLoader {
   readonly #context: WatchContext
   readonly #spec: LoadSpec
-  readonly #handlers: LoadHandlers
+  readonly #host: LoadHost
   readonly #partitions: number
   readonly #unread = new Map<GroupId, Uint8Array>()
   #timeoutMs: number
-  #pagesInFlight = 0
   #isFirstRound = true
-  readonly #cancels = new Set<Cancel>()
-  #stopPause: Cancel | undefined
 
-  constructor(context: WatchContext, spec: LoadSpec, handlers: LoadHandlers) {
+  constructor(context: WatchContext, spec: LoadSpec, host: LoadHost) {
     this.#context = context
     this.#spec = spec
-    this.#handlers = handlers
+    this.#host = host
     this.#timeoutMs = spec.timeoutMs
     this.#partitions = context.view?.map.settings.partitions ?? 1
     for (const group of spec.groupsOf(this.#partitions)) this.#unread.set(group, spec.span.start)
@@ -69,108 +66,83 @@ export class RangeLoader {
     return this.#unread
   }
 
-  get isScanning(): boolean {
-    return this.#pagesInFlight > 0
-  }
-
-  /** True for a while after a failure, during which the load sends no request. */
-  get isPaused(): boolean {
-    return this.#stopPause !== undefined
-  }
-
   isUnread(key: Uint8Array, unread = this.unread): boolean {
     const start = unread.get(groupOf(key, this.#partitions))
     return start !== undefined && compareBytes(key, start) >= 0
   }
 
-  /** Starts a round. The previous one must have ended. */
-  scan(onEntries: OnEntries): void {
-    const round = (this.#isFirstRound && this.#mergedRequests()) || this.#groupRequests()
+  /** Reads one round. The groups of a request that fails stay unread. */
+  *scan(onPage: OnPage): Coroutine {
+    const merged = this.#isFirstRound ? this.#mergedRequests() : []
+    const round = merged.length > 0 ? merged : this.#groupRequests()
     this.#isFirstRound = false
-    this.#cancels.clear()
-    this.#pagesInFlight = round.length
-    for (const request of round) this.#fetch(request, onEntries)
+    const fetch = (operation: PageRequest) => this.#fetch(operation, onPage)
+    yield* inParallel(round, Infinity, fetch, this.#host.notify)
+  }
+
+  /** Repeats another read of the load until it succeeds. */
+  *retry<T>(read: () => Coroutine<OrFailure<T>>): Coroutine<T> {
+    for (;;) {
+      const outcome = yield* read()
+      if (outcome.ok) return outcome
+      yield* this.#pauseAfter(outcome.failure)
+    }
   }
 
   /** One page from each leader, which is all that a short range needs. */
-  #mergedRequests(): PageRequest[] | undefined {
-    const { merging } = this.#context
+  #mergedRequests(): PageRequest[] {
     const groups = [...this.#unread.keys()]
-    const sets = merging?.mergeableGroups({ groups, consistency: 'strong' }) ?? []
-    if (merging === undefined || sets.length === 0) return undefined
-    const bytesMax = Math.min(PAGE_BYTES_MAX, Math.floor(ROUND_BYTES / groups.length))
-    const scan = {
-      ...this.#scanFrom(this.#spec.span.start),
-      entriesMax: MERGED_LIMIT_MAX,
-      bytesMax
-    }
-    return sets.slice(0, ROUND_GROUPS_MAX).map((set) => (timeoutMs, done) => {
+    const sets = this.#context.merging?.mergeableGroups({ groups, consistency: 'strong' }) ?? []
+    const scan = this.#scanFrom(this.#spec.span.start, MERGED_LIMIT_MAX, groups.length)
+    return sets.slice(0, ROUND_GROUPS_MAX).map((set) => {
       const share = entriesFor(scan.entriesMax, set.groups.length)
-      const operation = { kind: 'merged-scan', ...set, scan, share, consistency: 'strong' } as const
-      return spawn(fetchPage<'merged-scan'>(merging, operation, { timeoutMs }), (outcome) =>
-        done(outcome.ok ? pagesOfGroups(outcome) : outcome)
-      )
+      return { kind: 'merged-scan', ...set, scan, share, consistency: 'strong' }
     })
   }
 
   #groupRequests(): PageRequest[] {
     const round = [...this.#unread].slice(0, ROUND_GROUPS_MAX)
-    const bytesMax = Math.min(PAGE_BYTES_MAX, Math.floor(ROUND_BYTES / round.length))
-    return round.map(([group, start]) => (timeoutMs, done) => {
-      const scan = { ...this.#scanFrom(start), entriesMax: SCAN_ENTRIES_MAX, bytesMax }
-      const operation = { kind: 'scan', group, scan, consistency: 'strong' } as const
-      return spawn(fetchPage<'scan'>(this.#context, operation, { timeoutMs }), (outcome) =>
-        done(outcome.ok ? [outcome] : outcome)
-      )
+    return round.map(([group, start]) => {
+      const scan = this.#scanFrom(start, SCAN_ENTRIES_MAX, round.length)
+      return { kind: 'scan', group, scan, consistency: 'strong' }
     })
   }
 
-  #scanFrom(start: Uint8Array): Omit<ScanRequest, 'entriesMax' | 'bytesMax'> {
-    const { span, isRaw, details } = this.#spec
-    return { start, end: span.end, reverse: false, keysOnly: false, isRaw, marksLeases: details }
+  #scanFrom(start: Uint8Array, entriesMax: number, groupCount: number): ScanRequest {
+    const { span, isRaw, details: marksLeases } = this.#spec
+    const bytesMax = Math.min(PAGE_BYTES_MAX, Math.floor(ROUND_BYTES / groupCount))
+    const size = { entriesMax, bytesMax }
+    return { start, end: span.end, reverse: false, keysOnly: false, isRaw, marksLeases, ...size }
   }
 
-  fail(failed: Failure): void {
-    this.#stopPause?.()
-    this.#stopPause = this.#context.timers.after(RETRY_MS, () => {
-      this.#stopPause = undefined
-      this.#handlers.onProgress()
-    })
-    this.#handlers.onFailure(failed)
-  }
-
-  close(): void {
-    for (const cancel of this.#cancels) cancel()
-    this.#cancels.clear()
-    this.#stopPause?.()
-  }
-
-  #fetch(request: PageRequest, onEntries: OnEntries): void {
+  *#fetch(operation: PageRequest, onPage: OnPage): Coroutine {
     const { sendScan = sendOnce, details = false } = this.#spec
     const timeoutMs = this.#timeoutMs
     let next: Uint8Array | undefined
-    const send = (_: unknown, done: (outcome: CallOutcome<'watch'>) => void): Cancel =>
-      request(timeoutMs, (result) => {
-        if ('failure' in result) {
-          if (result.failure.code === 'timeout' && 2 * timeoutMs <= TIMEOUT_MS_MAX)
-            this.#timeoutMs = 2 * timeoutMs
-          return done(result)
-        }
+    const send = (_: PageRequest, done: OnOutcome<'watch'>): Cancel =>
+      spawn(fetchPage<PageRequest['kind']>(this.#context, operation, { timeoutMs }), (read) => {
+        if (!read.ok) return done(read)
+        const pages = read.kind === 'scan' ? [read] : pagesOfGroups(read)
         // The pages of one request all end at the same key.
-        next = result[0]?.page.next?.slice()
-        done({ ok: true, kind: 'watch', pages: result.map((page) => asWatchPage(page, details)) })
+        next = pages[0]?.page.next?.slice()
+        done({ ok: true, kind: 'watch', pages: pages.map((page) => asWatchPage(page, details)) })
       })
-    const cancel = sendScan(request, send, (outcome) => {
-      this.#pagesInFlight--
-      if (!outcome.ok) return this.fail(outcome.failure)
-      for (const { group, changes } of outcome.pages) {
-        if (next === undefined) this.#unread.delete(group)
-        else this.#unread.set(group, next)
-        onEntries(group, changes)
-      }
-      this.#handlers.onProgress()
-    })
-    this.#cancels.add(cancel)
+    const outcome = yield* suspend<CallOutcome<'watch'>>((done) => sendScan(operation, send, done))
+    if (!outcome.ok) {
+      if (outcome.failure.code === 'timeout' && 2 * timeoutMs <= TIMEOUT_MS_MAX)
+        this.#timeoutMs = 2 * timeoutMs
+      return yield* this.#pauseAfter(outcome.failure)
+    }
+    for (const { group, changes } of outcome.pages) {
+      if (next === undefined) this.#unread.delete(group)
+      else this.#unread.set(group, next)
+      onPage(group, changes)
+    }
+  }
+
+  #pauseAfter(failed: Failure): Coroutine {
+    this.#host.onLoadFailure(failed)
+    return sleep(this.#context.timers, RETRY_MS)
   }
 }
 

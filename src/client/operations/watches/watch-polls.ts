@@ -39,7 +39,7 @@ export function withBriefHold(poll: Poll): Poll {
 type Context = Pick<CallContext, 'call' | 'clock' | 'timers'>
 type Done = (outcome: CallOutcome<'watch'>) => void
 
-interface Poll extends WatchQuery {
+export interface Poll extends WatchQuery {
   readonly node: NodeId
   /** Any one of the polled groups. */
   readonly group: GroupId
@@ -71,7 +71,7 @@ export const sendOnce: Sender = (request, send, done) => send(request, done)
 interface NodePolls {
   shortCount: number
   readonly long: Map<Poll, Cancel>
-  stopHeartbeat: Cancel | undefined
+  stopHeartbeat?: Cancel | undefined
 }
 
 /**
@@ -88,23 +88,16 @@ export class WatchPolls {
   }
 
   /** `done` is called exactly once: possibly synchronously, and also after cancellation. */
-  send(poll: Poll, done: Done): Cancel {
-    const polls = this.#pollsOf(poll.node)
-    if (poll.mayHoldLong && polls.shortCount >= SHORT_POLLS_MAX) {
+  readonly send = (poll: Poll, done: Done): Cancel => {
+    const polls = this.#nodes.get(poll.node) ?? { shortCount: 0, long: new Map() }
+    this.#nodes.set(poll.node, polls)
+    if (poll.mayHoldLong && polls.shortCount >= SHORT_POLLS_MAX)
       return this.#sendLong(polls, poll, done)
-    }
     polls.shortCount++
     return this.#call(poll, (outcome) => {
       polls.shortCount--
       done(outcome)
     })
-  }
-
-  #pollsOf(node: NodeId): NodePolls {
-    const known = this.#nodes.get(node)
-    const polls = known ?? { shortCount: 0, long: new Map(), stopHeartbeat: undefined }
-    this.#nodes.set(node, polls)
-    return polls
   }
 
   #sendLong(polls: NodePolls, poll: Poll, done: Done): Cancel {

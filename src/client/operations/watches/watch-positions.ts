@@ -21,7 +21,7 @@ export interface GroupPositions {
 
 export type Positions = OrFailure<GroupPositions>
 
-interface PositionQuery {
+export interface PositionQuery {
   /** One group, or all groups in ascending order. */
   readonly groups: readonly GroupId[]
   readonly timeoutMs: number
