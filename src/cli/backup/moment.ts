@@ -1,8 +1,8 @@
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
-import { hasCode } from '../../client/calls/promises.ts'
+import { hasCode, runOperation } from '../../client/calls/promises.ts'
 import { resolveTypedTime } from '../../client/keys/typed-time.ts'
+import { findMoment } from '../../client/operations/moments/history-range.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
-import { findMoment } from '../../layers/moments/open-cuts.ts'
 import type { Target } from './target.ts'
 
 /** Rejects with KeyMeshError unless the history has the moment that the flag `name` gives. */
@@ -14,7 +14,7 @@ export async function stampOf(
 ): Promise<Stamp> {
   const { map, timeoutMs, signal } = target
   const at = await resolveTypedTime(router, { map, timeoutMs, signal, name, text })
-  return (await findMoment(router, { map, timeoutMs, at }, signal)).stamp
+  return (await runOperation(findMoment(router, { map, timeoutMs, at }), signal)).stamp
 }
 
 /** False also if the cluster cannot be asked. */

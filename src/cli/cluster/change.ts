@@ -10,10 +10,9 @@ import { reasonOf } from '../../base/protocol/inspection/advice.ts'
 import type { NodeStatus } from '../../base/protocol/inspection/api.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/links/handshake.ts'
 import { rowsOf } from '../../base/protocol/settings/table.ts'
-import { toPromise } from '../../client/calls/promises.ts'
+import { runCall, toPromise } from '../../client/calls/promises.ts'
 import {
   changeCluster,
-  fetchPlacementStatus,
   type PlacementStatusOutcome
 } from '../../client/operations/cluster/cluster-admin.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
@@ -81,8 +80,11 @@ export async function applyChange(
 /** Waits for the moves that are under way, such as those after a join. */
 export async function wait({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const last = await withRouter(connection, signal, async (router) => {
-    const { placement } = await toPromise<PlacementStatusOutcome>(signal, (done) =>
-      fetchPlacementStatus(router, { timeoutMs: connection.timeoutMs }, done)
+    const { placement } = await runCall(
+      router,
+      { kind: 'prospect' },
+      { timeoutMs: connection.timeoutMs },
+      signal
     )
     const isDone = (current: PlacementStatus): boolean => endsWait({ type: 'regroup' }, current)
     const showsProgress = values.get('json') !== true
@@ -225,8 +227,11 @@ async function waitForMoves(
     if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line
     await pause(POLL_INTERVAL_MS, signal)
-    const outcome = await toPromise<PlacementStatusOutcome>(signal, (done) =>
-      fetchPlacementStatus(router, { timeoutMs: POLL_TIMEOUT_MS }, done)
+    const outcome = await runCall(
+      router,
+      { kind: 'prospect' },
+      { timeoutMs: POLL_TIMEOUT_MS },
+      signal
     )
     placement = outcome.placement
   }

@@ -1,8 +1,8 @@
 import { formatDuration, formatRoundedSize, formatSize } from '../../base/platform/units.ts'
 import type { ClusterView } from '../../base/protocol/cluster/view.ts'
 import { dateOfStamp } from '../../base/protocol/history/dates.ts'
-import type { HistoryStatus } from '../../base/protocol/history/status.ts'
 import { settingOf } from '../../base/protocol/settings/values.ts'
+import { resultOf } from '../../client/calls/promises.ts'
 import { readHistoryStatus } from '../../client/operations/cluster/history-status.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 
@@ -27,9 +27,7 @@ export async function summarizeHistory(
     ageMsMax: settingOf(map, 'historyMs'),
     logBytesMax: settingOf(map, 'historyBytes')
   }
-  const status = await new Promise<HistoryStatus | undefined>((done) =>
-    readHistoryStatus(router, map, TIMEOUT_MS, done)
-  )
+  const status = await resultOf(readHistoryStatus(router, map, TIMEOUT_MS))
   if (status === undefined) return limits
   const { bytes, oldest } = status
   if (oldest === Infinity) return { ...limits, bytes }

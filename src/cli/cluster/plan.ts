@@ -5,11 +5,7 @@ import { type ClusterView, nodeToAsk } from '../../base/protocol/cluster/view.ts
 import { errorOf } from '../../base/protocol/errors.ts'
 import { groupOfPartition, type NodeId } from '../../base/protocol/ids.ts'
 import type { DelayStatus } from '../../base/protocol/inspection/api.ts'
-import { toPromise } from '../../client/calls/promises.ts'
-import {
-  fetchPlacementStatus,
-  type PlacementStatusOutcome
-} from '../../client/operations/cluster/cluster-admin.ts'
+import { runCall } from '../../client/calls/promises.ts'
 import type { CallOutcome } from '../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { hasLogChanges } from '../../core/placement/log-changes/log-planner.ts'
@@ -37,9 +33,7 @@ import { parseWeight } from './weight.ts'
 export async function plan({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const { timeoutMs } = connection
   return await withRouter(connection, signal, async (router) => {
-    const { placement } = await toPromise<PlacementStatusOutcome>(signal, (done) =>
-      fetchPlacementStatus(router, { timeoutMs }, done)
-    )
+    const { placement } = await runCall(router, { kind: 'prospect' }, { timeoutMs }, signal)
     const { view } = placement
     const changes = parseChanges(values, view.map.nodes)
     const balancing = await balanceChanges(values.get('balance'), router, view.map, timeoutMs)

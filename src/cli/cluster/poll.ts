@@ -3,8 +3,8 @@ import { realClock } from '../../base/platform/system.ts'
 import type { ClusterView } from '../../base/protocol/cluster/view.ts'
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
-import { toPromise } from '../../client/calls/promises.ts'
-import { type PollOutcome, pollCluster } from '../../client/operations/cluster/cluster-poll.ts'
+import { runOperation } from '../../client/calls/promises.ts'
+import { pollCluster } from '../../client/operations/cluster/cluster-poll.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { Majorities } from '../../core/placement/status/majorities.ts'
 import { permittedView, withRouter } from '../connection.ts'
@@ -81,9 +81,7 @@ async function pollSettled(
     map.nodes.filter(({ id, state }) => state !== 'removed' && !silent.has(id)).map(({ id }) => id)
   let until: number | undefined
   for (let nodes = askable(known); ; await pause(REPEAT_MS, signal)) {
-    const { view } = await toPromise<PollOutcome>(signal, (done) =>
-      pollCluster(router, nodes, done)
-    )
+    const { view } = await runOperation(pollCluster(router, nodes), signal)
     for (const node of view.unreachable) if (nodes.includes(node)) silent.add(node)
     const hasNewMember = askable(view).some((node) => !nodes.includes(node))
     until ??= router.clock.monotonic() + ELECTION_MS

@@ -1,6 +1,7 @@
 import process from 'node:process'
 import type { LogLevel } from '../../base/platform/logger.ts'
 import { settingOf } from '../../base/protocol/settings/values.ts'
+import { resultOf } from '../../client/calls/promises.ts'
 import { awaitHistorySettings } from '../../client/operations/cluster/history-status.ts'
 import { Majorities } from '../../core/placement/status/majorities.ts'
 import { StoreLocked } from '../../core/storage/errors.ts'
@@ -115,8 +116,8 @@ class DevCluster {
   async #awaitHistory({ server }: RunningNode): Promise<void> {
     const { map } = server.membership
     if (map === undefined || settingOf(map, 'historyMs') === 0) return
-    const isRecording = await new Promise<boolean>((done) =>
-      awaitHistorySettings(server.localClient, map, HISTORY_START_MS_MAX, done)
+    const isRecording = await resultOf(
+      awaitHistorySettings(server.localClient, map, HISTORY_START_MS_MAX)
     )
     if (!isRecording && !this.#stopping?.aborted)
       printMessage('not all partitions record their history yet; see "keymesh status"')

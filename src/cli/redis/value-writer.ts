@@ -1,7 +1,8 @@
 import { errorOf } from '../../base/protocol/errors.ts'
+import { resultOf } from '../../client/calls/promises.ts'
 import type { RedisKey } from '../../client/redis/key-layout.ts'
-import type { Fallible, RemoteRedis } from '../../client/redis/remote-call.ts'
-import { type Argv, type Reply, ReplyError } from '../../client/redis/reply.ts'
+import type { RemoteRedis } from '../../client/redis/remote-call.ts'
+import { type Argv, ReplyError } from '../../client/redis/reply.ts'
 import { failureOf } from '../../client/redis/value-reader.ts'
 import type { Write } from './source-values.ts'
 
@@ -58,8 +59,8 @@ async function run(
   commands: readonly Argv[]
 ): Promise<void> {
   if (remote === undefined || commands.length === 0) return
-  const replies = await new Promise<Fallible<readonly Reply[]>>((resolve) =>
-    remote.call({ ...key, commands, isWrite: true }, { timeoutMs, queues: true }, resolve)
+  const replies = await resultOf(
+    remote.call({ ...key, commands, isWrite: true }, { timeoutMs, queues: true })
   )
   const failed = replies.ok ? replies.value.map(failureOf).find(Boolean) : replies.failure
   if (failed === undefined) return

@@ -1,10 +1,11 @@
+import { suspend } from '../../base/platform/coroutine.ts'
 import { type Corrected, clusterTimeOf } from '../../base/protocol/history/dates.ts'
 import type { ScanEntry } from '../../base/protocol/reads/scan.ts'
-import { toPromise } from '../../client/calls/promises.ts'
+import { runOperation } from '../../client/calls/promises.ts'
 import { replyBytes } from '../../client/redis/codec.ts'
 import type { RedisKey } from '../../client/redis/key-layout.ts'
 import { type RemoteRedis, TOO_LARGE } from '../../client/redis/remote-call.ts'
-import { FIRST_CURSOR, readValue, type ValueOutcome } from '../../client/redis/value-reader.ts'
+import { FIRST_CURSOR, readValue } from '../../client/redis/value-reader.ts'
 import type { RedisEntry } from '../../client/redis/value-types.ts'
 import { type DetachedValue, readDetached } from '../../interfaces/redis/engine/detached-value.ts'
 import type { View } from '../../layers/moments/consistent-read.ts'
@@ -42,10 +43,7 @@ export async function* redisParts(
   const engine = engineOf(value)
   for (let cursor: string | undefined = FIRST_CURSOR; cursor !== undefined;) {
     const request: RedisKey & { cursor: string } = { ...key, cursor }
-    const { value: part } = await toPromise<ValueOutcome>(signal, (done) => {
-      readValue(engine, request, { timeoutMs: 0 }, done)
-      return () => {}
-    })
+    const { value: part } = await runOperation(readValue(engine, request, { timeoutMs: 0 }), signal)
     if (part !== undefined) yield part.entry
     cursor = part?.cursor
   }
@@ -54,10 +52,11 @@ export async function* redisParts(
 /** Refuses a large reply as a node does, so that `readValue` asks for fewer elements. */
 function engineOf(value: DetachedValue): Pick<RemoteRedis, 'call'> {
   return {
-    call({ commands }, _, done) {
-      const replies = readDetached(value, commands)
-      const fits = replyBytes(replies) <= PART_BYTES_MAX
-      done(fits ? { ok: true, value: replies } : { ok: false, failure: TOO_LARGE })
-    }
+    call: ({ commands }) =>
+      suspend((done) => {
+        const replies = readDetached(value, commands)
+        const fits = replyBytes(replies) <= PART_BYTES_MAX
+        done(fits ? { ok: true, value: replies } : { ok: false, failure: TOO_LARGE })
+      })
   }
 }

@@ -4,11 +4,15 @@ import { withoutStack } from '../../base/platform/stacks.ts'
 import {
   type Code,
   errorOf,
+  type Failed,
   type Failure,
   failure,
   KeyMeshError
 } from '../../base/protocol/errors.ts'
+import type { BaseContext } from '../operations/base-context.ts'
+import { startOperation } from '../operations/requests.ts'
 import { NOT_ADMITTED } from '../routing/calls/call.ts'
+import type { CallKind, CallOf, CallOutcome, RequestOptions } from '../routing/calls/types.ts'
 import { rejection, rejectionWith } from './callers.ts'
 
 type Completion = { readonly ok: true } | { readonly ok: false; readonly failure: Failure }
@@ -46,6 +50,21 @@ export function toPromise<T extends Completion>(
     })
     if (!isSettled) signal?.addEventListener('abort', cancel, { once: true })
   })
+}
+
+/** `toPromise` for a coroutine. An abort rejects with its reason, whatever has been applied. */
+export function runOperation<T extends Completion>(operation: Coroutine<T>, signal?: AbortSignal) {
+  return toPromise<T | Failed>(signal, (done) => startOperation(operation, done))
+}
+
+/** `toPromise` for one call of the router. */
+export function runCall<Kind extends CallKind>(
+  context: Pick<BaseContext, 'call'>,
+  operation: CallOf<Kind>,
+  options: RequestOptions,
+  signal?: AbortSignal
+) {
+  return toPromise<CallOutcome<Kind>>(signal, (done) => context.call(operation, options, done))
 }
 
 export const resultOf = <T>(coroutine: Coroutine<T>): Promise<T> =>

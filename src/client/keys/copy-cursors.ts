@@ -2,9 +2,8 @@ import { cursorKeyOf } from '../../base/protocol/backup/copy-target.ts'
 import type { KeyMesh } from '../api/api.ts'
 import type { CallOptions } from '../api/key-api.ts'
 import { internalsOf } from '../calls/internals.ts'
-import { hasCode, toPromise } from '../calls/promises.ts'
+import { hasCode, runCall } from '../calls/promises.ts'
 import type { CallContext } from '../operations/call-context.ts'
-import type { CallOutcome } from '../routing/calls/types.ts'
 import { MARKER, PREFIX_LENGTH_MAX } from './claim-prefix.ts'
 
 interface Reader {
@@ -21,13 +20,8 @@ export async function findCopyCursor(
   try {
     for (let length = Math.min(prefix.length, PREFIX_LENGTH_MAX); length > 0; length--) {
       const key = cursorKeyOf(prefix.subarray(0, length))
-      const { record } = await toPromise<CallOutcome<'get'>>(signal, (done) =>
-        context.call<'get'>(
-          { kind: 'get', key, consistency: 'strong' },
-          { timeoutMs, queues: true },
-          done
-        )
-      )
+      const get = { kind: 'get', key, consistency: 'strong' } as const
+      const { record } = await runCall<'get'>(context, get, { timeoutMs, queues: true }, signal)
       if (record !== undefined) return key
     }
   } catch (error) {

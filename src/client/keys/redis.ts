@@ -4,12 +4,12 @@ import type { RedisDatabase } from '../api/api.ts'
 import type { CallOptions, Key } from '../api/key-api.ts'
 import { type CheckedOptions, checkInteger } from '../calls/arguments.ts'
 import { refuseInTransaction } from '../calls/enclosing.ts'
-import { toPromise } from '../calls/promises.ts'
+import { runOperation } from '../calls/promises.ts'
 import { traceCalls } from '../calls/tracing.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import { toByteString } from '../redis/byte-string.ts'
 import type { RemoteRedis } from '../redis/remote-call.ts'
-import type { ValueOutcome, ValuePage } from '../redis/value-reader.ts'
+import type { ValuePage } from '../redis/value-reader.ts'
 import type { RedisEntry, RedisValue } from '../redis/value-types.ts'
 
 export interface RedisReaderDeps {
@@ -21,7 +21,6 @@ export interface RedisReaderDeps {
   checkOptions(options: CallOptions | undefined): Partial<CheckedOptions>
 }
 
-const CANCELLED = failure('timeout', 'the read was cancelled')
 const REPLACED = failure(
   'not_found',
   'the key was deleted or replaced while its pages were being read'
@@ -79,11 +78,8 @@ export class RedisReader implements RedisDatabase {
     const { readValue } = await import('../redis/value-reader.ts')
     const remote = remotes.get(context) ?? new RemoteRedis(context)
     remotes.set(context, remote)
-    const outcome = await toPromise<ValueOutcome>(signal, (done) => {
-      readValue(remote, request, { timeoutMs, queues: true }, done)
-      return () => done({ ok: false, failure: CANCELLED })
-    })
-    return outcome.value
+    const read = readValue(remote, request, { timeoutMs, queues: true })
+    return (await runOperation(read, signal)).value
   }
 }
 

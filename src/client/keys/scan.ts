@@ -13,10 +13,9 @@ import {
   resolveRange
 } from '../calls/arguments.ts'
 import type { Namespace } from '../calls/namespace.ts'
-import { toPromise } from '../calls/promises.ts'
+import { runCall, runOperation } from '../calls/promises.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import {
-  type ScanBatch,
   type ScanContext,
   type ScanPrefix,
   ScanStream,
@@ -24,7 +23,6 @@ import {
   type StreamOptions,
   type StreamQuery
 } from '../operations/scans/scan.ts'
-import type { OnOutcome } from '../routing/calls/types.ts'
 
 export async function* iterateScan<E>(
   context: ScanContext,
@@ -35,20 +33,11 @@ export async function* iterateScan<E>(
   }
 ): AsyncGenerator<E, undefined, undefined> {
   const { signal, decode, ...options } = scanOptions
-  const stream = new ScanStream(
-    context,
-    typeof query === 'function' ? await query() : query,
-    options
-  )
+  const resolved = typeof query === 'function' ? await query() : query
+  const stream = new ScanStream(context, resolved, options)
   try {
     for (;;) {
-      const { entries } = await toPromise<ScanBatch>(signal, (done) => {
-        stream.next(done)
-        return () => {
-          stream.stop()
-          done({ ok: false, failure: failure('timeout', 'the scan was cancelled') })
-        }
-      })
+      const { entries } = await runOperation(stream.read(), signal)
       if (entries.length === 0) return undefined
       for (const entry of entries) {
         signal?.throwIfAborted()
@@ -82,13 +71,8 @@ export const SCAN_OPTIONS = [
 export function checkScan(options: ScanOptions): CheckedScan {
   checkNames(options, [...SCAN_OPTIONS, ...READ_OPTIONS])
   const { signal, timeout, consistency, limit, reverse, keysOnly } = options
-  const call = {
-    ...(signal === undefined ? {} : { signal }),
-    ...(timeout === undefined ? {} : { timeout }),
-    ...(consistency === undefined ? {} : { consistency })
-  }
   return {
-    ...checkOptions(call, READ_OPTIONS),
+    ...checkOptions({ signal, timeout, consistency }, READ_OPTIONS),
     limit: checkInteger(limit, 'limit', 1),
     reverse: checkBoolean(reverse, 'reverse'),
     keysOnly: checkBoolean(keysOnly, 'keysOnly')
@@ -103,9 +87,7 @@ export async function awaitMap(
   context: Pick<CallContext, 'call'>,
   { timeoutMs, signal }: { readonly timeoutMs: number; readonly signal: AbortSignal | undefined }
 ): Promise<void> {
-  await toPromise(signal, (done: OnOutcome<'await-map'>) =>
-    context.call({ kind: 'await-map' }, { timeoutMs }, done)
-  )
+  await runCall(context, { kind: 'await-map' }, { timeoutMs }, signal)
 }
 
 export function clusterMapOf({ map }: CallContext): ClusterMap {

@@ -2,19 +2,14 @@ import type { Cancel } from '../../base/platform/clock.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { ClientInternals } from '../calls/internals.ts'
-import { hasCode, toPromise } from '../calls/promises.ts'
+import { hasCode, runOperation, toPromise } from '../calls/promises.ts'
 import {
   type BackupContext,
   ClusterCut,
   type CutOutcome,
   type Moment
 } from '../operations/moments/cut.ts'
-import {
-  type MomentOutcome,
-  type RangeOutcome,
-  readHistoryRange,
-  resolveMoment
-} from '../operations/moments/history-range.ts'
+import { fetchRange, findMoment } from '../operations/moments/history-range.ts'
 import type { At } from '../operations/moments/moment-cursor.ts'
 import { clusterMapOf, partitionCount } from './scan.ts'
 
@@ -88,14 +83,10 @@ export class SnapshotLease {
     const { signal } = this.#opening
     const query = { map: clusterMapOf(context), at, timeoutMs }
     if (at !== undefined) {
-      const { stamp } = await toPromise<MomentOutcome>(signal, (done) =>
-        resolveMoment(context, query, done)
-      )
+      const { stamp } = await runOperation(findMoment(context, query), signal)
       return await this.#take(stamp)
     }
-    const { range } = await toPromise<RangeOutcome>(signal, (done) =>
-      readHistoryRange(context, query, done)
-    )
+    const { range } = await runOperation(fetchRange(context, query), signal)
     try {
       if (range.isEnabled && range.oldest <= range.now) return await this.#take(range.now)
     } catch (error) {

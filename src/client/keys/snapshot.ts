@@ -8,11 +8,11 @@ import type { Snapshot, SnapshotOptions, SnapshotScanOptions } from '../api/snap
 import { checkNames, checkOptions, resolveRange } from '../calls/arguments.ts'
 import type { ClientInternals } from '../calls/internals.ts'
 import type { Namespace } from '../calls/namespace.ts'
-import { toPromise } from '../calls/promises.ts'
+import { runOperation, toPromise } from '../calls/promises.ts'
 import { traceCalls } from '../calls/tracing.ts'
 import type { Moment } from '../operations/moments/cut.ts'
 import { checkMoment, formatMomentCursor } from '../operations/moments/moment-cursor.ts'
-import { type EntriesOutcome, MomentReader } from '../operations/moments/moment-reader.ts'
+import { MomentReader } from '../operations/moments/moment-reader.ts'
 import { type CountOutcome, countRange } from '../operations/scans/count-range.ts'
 import type { StreamEntry } from '../operations/scans/scan.ts'
 import {
@@ -146,9 +146,7 @@ class SnapshotView<V> implements Snapshot<V> {
     const fullKeys = Array.from(keys, (key) => this.#namespace.fullKey(key))
     const decoders = keys.map((key) => this.#namespace.decoderFor(key))
     for (const key of fullKeys) this.#checkWithin(key)
-    const { entries } = await toPromise<EntriesOutcome>(signal, (done) =>
-      reader.getMany(fullKeys, timeout, done)
-    )
+    const { entries } = await runOperation(reader.getMany(fullKeys, timeout), signal)
     return decoders.map((decoder, i) => decoder.entry<T>(entries[i]))
   }
 

@@ -2,13 +2,12 @@ import { parseDuration } from '../../base/platform/units.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { momentAt } from '../../base/protocol/history/moment.ts'
-import { toPromise } from '../calls/promises.ts'
+import { runOperation } from '../calls/promises.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import {
   areStampsAhead,
   describeRange,
-  type MomentOutcome,
-  resolveMoment,
+  findMoment,
   STAMPS_AHEAD
 } from '../operations/moments/history-range.ts'
 import {
@@ -84,7 +83,7 @@ export function parseTypedTime(typed: string): TypedTime {
 
 /**
  * Counts a duration back from the cluster's clock. Rejects with KeyMeshError if the text is
- * invalid, but leaves it to `resolveMoment` whether the history has that moment.
+ * invalid, but leaves it to `findMoment` whether the history has that moment.
  */
 export async function resolveTypedTime(
   context: Pick<CallContext, 'call' | 'timers'>,
@@ -92,9 +91,7 @@ export async function resolveTypedTime(
 ): Promise<At> {
   const time = parseTypedTime(text)
   if (time.type === 'exact') return time.at
-  const { range } = await toPromise<MomentOutcome>(signal, (done) =>
-    resolveMoment(context, { map, timeoutMs }, done)
-  )
+  const { range } = await runOperation(findMoment(context, { map, timeoutMs }), signal)
   const quoted = JSON.stringify(text.slice(0, TEXT_LENGTH_MAX))
   const refusal = (problem: string) =>
     invalid(`${name}: ${quoted} ${problem}; ${describeRange(range)}`)

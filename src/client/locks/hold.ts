@@ -5,14 +5,13 @@ import type { KeyMesh, Lock, LockOptions } from '../api/api.ts'
 import type { Key } from '../api/key-api.ts'
 import { checkNames, checkValue } from '../calls/arguments.ts'
 import { type ClientInternals, internalsOf } from '../calls/internals.ts'
-import { followsAbort, hasCode, isTemporary, toPromise } from '../calls/promises.ts'
+import { followsAbort, hasCode, isTemporary, runCall, toPromise } from '../calls/promises.ts'
 import { tracePromise } from '../calls/tracing.ts'
 import { bytes } from '../codecs/codecs.ts'
 import { outsideTransactions } from '../operations/callback-context.ts'
 import { releaseGrant, renewedGrant } from '../operations/locks/lock-acquire.ts'
 import type { HeldLock } from '../operations/locks/lock-manager.ts'
 import type { Grant, LockOutcome, LockSpec } from '../operations/locks/lock-renewal.ts'
-import type { OnOutcome } from '../routing/calls/types.ts'
 import { keepLeased } from './keep-leased.ts'
 import { checkLockOptions, LockHandle } from './locks.ts'
 
@@ -234,13 +233,12 @@ class Holder {
     const grant = this.#grant
     if (grant === undefined) return false
     const { context, timeoutMs } = this.#client
+    const { signal } = this.#candidacy
     const { key, isInternal, token, ttlMs } = grant
     const operation = { type: 'renew', entries: [{ key, isInternal, number: token }] } as const
     const options = { timeoutMs: Math.min(timeoutMs, ttlMs / 2) }
     const since = context.clock.monotonic()
-    const { result } = await toPromise(this.#candidacy.signal, (done: OnOutcome<'mutate-lock'>) =>
-      context.call({ kind: 'mutate-lock', operation }, options, done)
-    )
+    const { result } = await runCall(context, { kind: 'mutate-lock', operation }, options, signal)
     this.#grant = renewedGrant(grant, result, since)
     return this.#grant !== undefined
   }

@@ -6,22 +6,26 @@ import {
   type Layout,
   list,
   maybe,
+  type ValueOf,
   varint
 } from '../../base/protocol/encoding/layout.ts'
 import { struct } from '../../base/protocol/encoding/struct.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { oneOf, REPLY, STRING, STRINGS, type TypedBy } from './codec.ts'
-import { CATALOG_DATABASE, type RedisKey } from './key-layout.ts'
+import { CATALOG_DATABASE } from './key-layout.ts'
 import type { Argv, Blocked, ByteString, Reply } from './reply.ts'
 
 export const DATABASE = count(CATALOG_DATABASE)
 
 /** Revision 0 means that the key is absent. */
-export interface WatchedKey extends RedisKey {
-  readonly revision: number
+export type WatchedKey = ValueOf<typeof WATCHED_KEY>
+export const WATCHED_KEY = struct({
+  database: DATABASE,
+  key: STRING,
+  revision: varint,
   /** The log index at which the key had this revision. */
-  readonly applied: number
-}
+  applied: varint
+})
 
 /** The unit of atomic evaluation: one command, or the commands of one `MULTI`. */
 export interface Call {

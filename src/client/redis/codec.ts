@@ -117,6 +117,10 @@ export class Encoder {
     return this
   }
 
+  maybe<T>(fields: Layout<T>, value: T | undefined): this {
+    return value === undefined ? this.boolean(false) : this.boolean(true).write(fields, value)
+  }
+
   #integer(value: number): void {
     if (value >= 0 && Number.isSafeInteger(value)) this.number(TAG.count).number(value)
     else this.number(TAG.number).fields.f64(value)

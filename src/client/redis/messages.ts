@@ -12,15 +12,17 @@ import { struct } from '../../base/protocol/encoding/struct.ts'
 import { HEX_ID } from '../../base/protocol/ids.ts'
 import type { Confirmation } from '../../base/protocol/reads/read.ts'
 import type { Answer } from '../../base/protocol/redis/operations.ts'
-import type { Completed, Lookups, SequenceNumber } from './call.ts'
 import {
   BLOCKED,
   type Call,
+  type Completed,
   DATABASE,
+  type Lookups,
   type Message,
   type Outcome,
+  type SequenceNumber,
   UNFINISHED,
-  type WatchedKey
+  WATCHED_KEY
 } from './call.ts'
 import {
   byEncoder,
@@ -37,7 +39,7 @@ import {
   writeNumber
 } from './codec.ts'
 import { arePlacements, CATALOG_DATABASE } from './key-layout.ts'
-import type { Argv, Blocked } from './reply.ts'
+import type { Argv } from './reply.ts'
 import type { Settings } from './settings.ts'
 import type { Steps } from './steps.ts'
 
@@ -143,6 +145,7 @@ const OUTCOMES: readonly (Outcome['type'] | 'completed-with-lookups' | 'sequence
   'running',
   'sequence'
 ]
+const WATCHED_KEYS = list(anyCount, WATCHED_KEY)
 const CALL_INPUTS = mapOf(anyCount, STRING, REPLY)
 
 // Every Redis command needs a program and a completed outcome, so these are written by hand.
@@ -232,8 +235,8 @@ function readConfirmation(decoder: Decoder): Confirmation {
 function writeCall(encoder: Encoder, call: Call): void {
   encoder.number(call.database).list(call.commands, writeArgv)
   encoder.optional(call.principal || undefined, ({ fields }, principal) => fields.text(principal))
-  encoder.optional(call.watched, writeWatched).optional(call.resumes, writeBlocked)
-  encoder.optional(call.inputs, writeInputs)
+  encoder.maybe(WATCHED_KEYS, call.watched).maybe(BLOCKED, call.resumes)
+  encoder.maybe(CALL_INPUTS, call.inputs)
 }
 
 function readCall(decoder: Decoder): Call {
@@ -241,32 +244,14 @@ function readCall(decoder: Decoder): Call {
     database: decoder.number(CATALOG_DATABASE),
     commands: decoder.list(readArgv),
     principal: decoder.boolean() ? decoder.fields.text() : '',
-    watched: decoder.optional(readWatched),
+    watched: decoder.boolean() ? decoder.read(WATCHED_KEYS) : undefined,
     resumes: decoder.boolean() ? decoder.read(BLOCKED) : undefined,
     inputs: decoder.boolean() ? decoder.read(CALL_INPUTS) : undefined
   }
 }
 
-const writeBlocked = (encoder: Encoder, blocked: Blocked) => encoder.write(BLOCKED, blocked)
-const writeInputs = (encoder: Encoder, inputs: ValueOf<typeof CALL_INPUTS>) =>
-  encoder.write(CALL_INPUTS, inputs)
 const writeArgv = (encoder: Encoder, argv: Argv): Encoder => encoder.strings(argv)
 const readArgv = (decoder: Decoder): Argv => decoder.strings()
-
-function writeWatched(encoder: Encoder, watched: readonly WatchedKey[]): void {
-  encoder.list(watched, (_, { database, key, revision, applied }) => {
-    encoder.number(database).string(key).number(revision).number(applied)
-  })
-}
-
-function readWatched(decoder: Decoder): readonly WatchedKey[] {
-  return decoder.list(() => ({
-    database: decoder.number(CATALOG_DATABASE),
-    key: decoder.string(),
-    revision: decoder.number(),
-    applied: decoder.number()
-  }))
-}
 
 export function writeMessage(encoder: Encoder, message: Message): void {
   encoder.string(message.channel).string(message.payload).boolean(message.isSharded)

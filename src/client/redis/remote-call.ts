@@ -1,22 +1,18 @@
+import { type Coroutine, sleep } from '../../base/platform/coroutine.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
-import { type Failure, failure, type OrFailure } from '../../base/protocol/errors.ts'
+import { failure, type OrFailure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { Confirmation } from '../../base/protocol/reads/read.ts'
+import { request } from '../operations/requests.ts'
 import { backOff } from '../routing/calls/retry.ts'
 import type { CallOf, CallOutcome, RequestOptions } from '../routing/calls/types.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { toBytes } from './byte-string.ts'
-import { newCall, type Outcome } from './call.ts'
+import { newCall } from './call.ts'
 import { KeyLayout, type RedisKey } from './key-layout.ts'
 import { decodeOutcomes, encodeProgram, encodeQuery, type Program } from './messages.ts'
 import { type Argv, isArrayReply, type Reply } from './reply.ts'
-import {
-  DEFAULT_SETTINGS,
-  readSettings,
-  type SettingsOutcome,
-  updateSettings,
-  withPlacement
-} from './settings.ts'
+import { DEFAULT_SETTINGS, readSettings, updateSettings, withPlacement } from './settings.ts'
 
 /** Data commands that use only `key`. Their total size must not exceed 8 MiB. */
 export interface KeyCommands extends RedisKey {
@@ -27,15 +23,6 @@ export interface KeyCommands extends RedisKey {
 export type Fallible<T> = OrFailure<{ readonly value: T }>
 
 type Router = Pick<RequestRouter, 'call' | 'clock' | 'timers' | 'random' | 'view'>
-type Done = (replies: Fallible<readonly Reply[]>) => void
-
-interface Attempt {
-  readonly request: KeyCommands
-  readonly options: RequestOptions
-  readonly deadline: number
-  readonly done: Done
-  retries: number
-}
 
 const HELD = failure('contention', 'transactions kept the key locked until the timeout')
 export const TOO_LARGE = failure('invalid_argument', 'the value is too large for one reply')
@@ -52,70 +39,43 @@ export class RemoteRedis {
     this.#router = router
   }
 
-  /**
-   * `done` gets one reply per command. If the whole call is refused, every command gets the same
-   * error reply.
-   */
-  call(request: KeyCommands, options: RequestOptions, done: Done): void {
+  /** Returns one reply per command. If the whole call is refused, each is the same error. */
+  *call(keyCommands: KeyCommands, options: RequestOptions): Coroutine<Fallible<readonly Reply[]>> {
     const router = this.#router
-    const deadline = router.clock.monotonic() + options.timeoutMs
-    const attempt = { request, options, deadline, done, retries: 0 }
-    const onSettings = (outcome: SettingsOutcome): void => {
-      if (!outcome.ok) return done(outcome)
+    const { database, key, commands, isWrite } = keyCommands
+    const { clock, timers, random } = router
+    const deadline = clock.monotonic() + options.timeoutMs
+    const remaining = () => ({ ...options, timeoutMs: Math.max(1, deadline - clock.monotonic()) })
+    if (this.#layout === undefined || this.#layout.isUnset(database)) {
+      const read = yield* isWrite
+        ? updateSettings(router, options, (all) => withPlacement(all, database, 'single'))
+        : readSettings(router, options)
+      if (!read.ok) return read
       const partitions = router.view?.map.settings.partitions ?? 1
-      this.#layout = new KeyLayout(outcome.settings.placements, partitions)
-      this.#send(attempt, this.#layout)
+      this.#layout = new KeyLayout(read.settings.placements, partitions)
     }
-    if (this.#layout?.isUnset(request.database) === false) this.#send(attempt, this.#layout)
-    else if (!request.isWrite) readSettings(router, options, onSettings)
-    else
-      updateSettings(
-        router,
-        options,
-        (all) => withPlacement(all, request.database, 'single'),
-        onSettings
-      )
-  }
-
-  #send(attempt: Attempt, layout: KeyLayout): void {
-    const { database, key, commands, isWrite } = attempt.request
-    const call = { ...newCall(database, commands, ''), watched: [] }
-    const settings = { ...DEFAULT_SETTINGS, placements: layout.placements }
-    const operation = programOperation(
-      layout.groupOf(database, key),
-      { settings, runs: [[call]] },
-      !isWrite
-    )
-    this.#router.call(operation, this.#optionsOf(attempt), (outcome) => {
-      const answer = decodeAnswer(outcome, decodeOutcomes)
-      if (answer.ok) this.#onOutcome(attempt, layout, answer.value[0]?.[0])
-      else attempt.done(answer)
-    })
-  }
-
-  #onOutcome(attempt: Attempt, layout: KeyLayout, outcome: Outcome | undefined): void {
-    const { request, deadline, done } = attempt
-    const { clock, timers, random } = this.#router
-    const fail = (failed: Failure): void => done({ ok: false, failure: failed })
-    if (outcome?.type === 'completed') {
-      const { reply } = outcome
-      done({ ok: true, value: isArrayReply(reply) ? reply : request.commands.map(() => reply) })
-    } else if (outcome?.type !== 'held') fail(TOO_LARGE)
-    else {
+    const settings = { ...DEFAULT_SETTINGS, placements: this.#layout.placements }
+    const program = { settings, runs: [[{ ...newCall(database, commands, ''), watched: [] }]] }
+    const operation = programOperation(this.#layout.groupOf(database, key), program, !isWrite)
+    for (let retries = 0; ; retries++) {
+      const sent = yield* request<'evaluate' | 'evaluate-write'>(router, operation, remaining())
+      const answer = decodeAnswer(sent, decodeOutcomes)
+      if (!answer.ok) return answer
+      const outcome = answer.value[0]?.[0]
+      if (outcome?.type === 'completed') {
+        const { reply } = outcome
+        return { ok: true, value: isArrayReply(reply) ? reply : commands.map(() => reply) }
+      }
+      if (outcome?.type !== 'held') return { ok: false, failure: TOO_LARGE }
       // The key is blocked by a transaction or an uncommitted expiry. Read it before retrying,
       // because a strong read commits the expiry.
-      const read = { kind: 'get', key: toBytes(outcome.storedKey), consistency: 'strong' } as const
-      this.#router.call(read, this.#optionsOf(attempt), (result) => {
-        const waitMs = backOff(attempt.retries++, random)
-        if (!result.ok) fail(result.failure)
-        else if (clock.monotonic() + 2 * waitMs >= deadline) fail(HELD)
-        else timers.after(waitMs, () => this.#send(attempt, layout))
-      })
+      const get = { kind: 'get', key: toBytes(outcome.storedKey), consistency: 'strong' } as const
+      const read = yield* request<'get'>(router, get, remaining())
+      if (!read.ok) return read
+      const waitMs = backOff(retries, random)
+      if (clock.monotonic() + 2 * waitMs >= deadline) return { ok: false, failure: HELD }
+      yield* sleep(timers, waitMs)
     }
-  }
-
-  #optionsOf({ options, deadline }: Attempt): RequestOptions {
-    return { ...options, timeoutMs: Math.max(1, deadline - this.#router.clock.monotonic()) }
   }
 }
 
@@ -125,13 +85,10 @@ export function programOperation(
   isReadOnly: boolean,
   confirmation?: Confirmation
 ): CallOf<'evaluate' | 'evaluate-write'> {
-  return isReadOnly
-    ? { kind: 'evaluate', group, body: encodeQuery({ type: 'read', program, confirmation }) }
-    : {
-        kind: 'evaluate-write',
-        group,
-        operation: { type: 'evaluate', program: encodeProgram(program) }
-      }
+  if (isReadOnly)
+    return { kind: 'evaluate', group, body: encodeQuery({ type: 'read', program, confirmation }) }
+  const operation = { type: 'evaluate', program: encodeProgram(program) } as const
+  return { kind: 'evaluate-write', group, operation }
 }
 
 export function decodeAnswer<T>(

@@ -1,5 +1,7 @@
+import type { Coroutine } from '../../base/platform/coroutine.ts'
 import { failure, type OrFailure } from '../../base/protocol/errors.ts'
 import { DATABASES } from '../../base/protocol/redis/databases.ts'
+import { request } from '../operations/requests.ts'
 import type { RequestOptions } from '../routing/calls/types.ts'
 import type { RequestRouter } from '../routing/request-router.ts'
 import { toByteString, toBytes } from './byte-string.ts'
@@ -38,41 +40,34 @@ export function parseSettings(text: string): Settings | undefined {
   return arePlacements(placements) ? { placements, events: text.slice(DATABASES) } : undefined
 }
 
-export function readSettings(
-  caller: Caller,
-  options: RequestOptions,
-  done: (outcome: SettingsOutcome) => void
-): void {
-  caller.call({ kind: 'get', key: SETTINGS_KEY, consistency: 'strong' }, options, (outcome) => {
-    if (!outcome.ok) return done(outcome)
-    const { record, applied } = outcome
-    const text = record === undefined ? NO_PLACEMENTS : toByteString(record.value)
-    const settings = parseSettings(text)
-    if (settings === undefined) return done({ ok: false, failure: OVERWRITTEN })
-    done({ ok: true, settings, revision: record?.revision ?? 0, applied })
-  })
+export function* readSettings(caller: Caller, options: RequestOptions): Coroutine<SettingsOutcome> {
+  const get = { kind: 'get', key: SETTINGS_KEY, consistency: 'strong' } as const
+  const outcome = yield* request<'get'>(caller, get, options)
+  if (!outcome.ok) return outcome
+  const { record, applied } = outcome
+  const settings = parseSettings(record === undefined ? NO_PLACEMENTS : toByteString(record.value))
+  if (settings === undefined) return { ok: false, failure: OVERWRITTEN }
+  return { ok: true, settings, revision: record?.revision ?? 0, applied }
 }
 
-/** Applies `change` atomically, and reports the resulting settings. */
-export function updateSettings(
+/** Applies `change` atomically, and returns the resulting settings. */
+export function* updateSettings(
   caller: Caller,
   options: RequestOptions,
-  change: (settings: Settings) => Settings,
-  done: (outcome: SettingsOutcome) => void
-): void {
-  readSettings(caller, options, (read) => {
-    if (!read.ok) return done(read)
+  change: (settings: Settings) => Settings
+): Coroutine<SettingsOutcome> {
+  for (;;) {
+    const read = yield* readSettings(caller, options)
+    if (!read.ok) return read
     const settings = change(read.settings)
-    if (textOf(settings) === textOf(read.settings)) return done(read)
+    if (textOf(settings) === textOf(read.settings)) return read
     const value = toBytes(textOf(settings))
     const operation = { type: 'put', key: SETTINGS_KEY, value, ifRevision: read.revision } as const
-    caller.call({ kind: 'mutate', operation }, options, (outcome) => {
-      if (!outcome.ok) done(outcome)
-      else if (outcome.result.type === 'written') {
-        done({ ok: true, settings, revision: outcome.result.revision, applied: outcome.applied })
-      } else updateSettings(caller, options, change, done)
-    })
-  })
+    const put = yield* request<'mutate'>(caller, { kind: 'mutate', operation }, options)
+    if (!put.ok) return put
+    const { result, applied } = put
+    if (result.type === 'written') return { ok: true, settings, revision: result.revision, applied }
+  }
 }
 
 /** Sets the placement of a database that has none yet. */

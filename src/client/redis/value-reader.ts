@@ -1,3 +1,4 @@
+import type { Coroutine } from '../../base/platform/coroutine.ts'
 import { utf8Text } from '../../base/protocol/bytes.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import type { RequestOptions } from '../routing/calls/types.ts'
@@ -99,30 +100,27 @@ const READERS: Readonly<Record<RedisEntry['type'], TypeReader>> = {
   }
 }
 
-export function readValue(
+export function* readValue(
   remote: Pick<RemoteRedis, 'call'>,
   request: ValueRequest,
-  options: RequestOptions,
-  done: (outcome: ValueOutcome) => void
-): void {
+  options: RequestOptions
+): Coroutine<ValueOutcome> {
   const { database, key } = request
-  const read = (query: PageQuery): void => {
+  const isPaged = 'cursor' in request
+  const cursor = isPaged ? request.cursor : FIRST_CURSOR
+  for (let count = isPaged ? PAGE_ELEMENTS : WHOLE_ELEMENTS_MAX; ; count = Math.ceil(count / 10)) {
+    const query = { key, cursor, count }
     // Send the read command of every type together with TYPE. That takes one round trip, and the
     // type cannot change between the commands.
     const reads = Object.values(READERS).map(({ command }) => command(query))
     const commands = [['type', key], ['pttl', key], ...reads]
-    remote.call({ database, key, commands, isWrite: false }, options, (replies) => {
-      const outcome = replies.ok ? decodePage(replies.value, query) : replies
-      const hasTooManyBytes = !outcome.ok && outcome.failure === TOO_LARGE
-      if ('pagingCall' in request && (hasTooManyBytes || (outcome.ok && outcome.value?.cursor))) {
-        done({ ok: false, failure: tooLarge(request.pagingCall) })
-      } else if (hasTooManyBytes && query.count > 1)
-        read({ ...query, count: Math.ceil(query.count / 10) })
-      else done(outcome)
-    })
+    const replies = yield* remote.call({ database, key, commands, isWrite: false }, options)
+    const outcome = replies.ok ? decodePage(replies.value, query) : replies
+    const hasTooManyBytes = !outcome.ok && outcome.failure === TOO_LARGE
+    if (!isPaged && (hasTooManyBytes || (outcome.ok && outcome.value?.cursor)))
+      return { ok: false, failure: tooLarge(request.pagingCall) }
+    if (!hasTooManyBytes || count === 1) return outcome
   }
-  if ('cursor' in request) read({ key, cursor: request.cursor, count: PAGE_ELEMENTS })
-  else read({ key, cursor: FIRST_CURSOR, count: WHOLE_ELEMENTS_MAX })
 }
 
 /** Returns undefined unless the reply is an error. */

@@ -5,12 +5,12 @@ import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { QUICK_RETRY_MS } from '../../base/protocol/timing.ts'
 import type { Runtime } from '../../client/api/api.ts'
-import { hasCode, isTemporary } from '../../client/calls/promises.ts'
+import { hasCode, isTemporary, runOperation } from '../../client/calls/promises.ts'
+import { findMoment } from '../../client/operations/moments/history-range.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import { toBytes } from '../../client/redis/byte-string.ts'
 import { type BackOffPolicy, backOff } from '../../client/routing/calls/retry.ts'
-import { findMoment } from '../moments/open-cuts.ts'
 import type { CopyOptions } from './api.ts'
 import { isComplete, type Position, type Seen } from './cursor.ts'
 import { differencesOf } from './differences.ts'
@@ -238,7 +238,10 @@ export class Copier {
   async #readRange(): Promise<HistoryRange> {
     const { context, map, groups, timeoutMs, signal, rethrow } = this.#from
     this.#checkSource()
-    const { range } = await findMoment(context, { map, groups, timeoutMs }, signal).catch(rethrow)
+    const { range } = await runOperation(
+      findMoment(context, { map, groups, timeoutMs }),
+      signal
+    ).catch(rethrow)
     this.#clock = { time: range.time, now: range.now, at: this.#options.runtime.monotonic() }
     const revisions = await revisionsOf(this.#from)
     if (revisions < this.#seen.revisions) await this.#target.refuse(ROLLED_BACK)

@@ -1,5 +1,5 @@
 import { startsWith, utf8 } from '../../base/protocol/bytes.ts'
-import { errorOf } from '../../base/protocol/errors.ts'
+import { runOperation } from '../../client/calls/promises.ts'
 import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import {
@@ -10,12 +10,7 @@ import {
   redisKeyOf,
   spreadPrefix
 } from '../../client/redis/key-layout.ts'
-import {
-  parseSettings,
-  type Settings,
-  type SettingsOutcome,
-  updateSettings
-} from '../../client/redis/settings.ts'
+import { parseSettings, type Settings, updateSettings } from '../../client/redis/settings.ts'
 import { refusal } from '../moments/cluster.ts'
 import { kindOf } from '../moments/record-kinds.ts'
 
@@ -59,10 +54,8 @@ export class RedisPlacements {
    */
   async apply(context: Pick<BackupContext, 'call'>, timeoutMs: number): Promise<readonly string[]> {
     if (this.#saved === undefined && this.#needed.size === 0) return []
-    const outcome = await new Promise<SettingsOutcome>((resolve) =>
-      updateSettings(context, { timeoutMs }, (settings) => this.#merged(settings), resolve)
-    )
-    if (!outcome.ok) throw errorOf(outcome.failure)
+    const update = updateSettings(context, { timeoutMs }, (settings) => this.#merged(settings))
+    const outcome = await runOperation(update)
     const conflicts = this.#conflicts(outcome.settings)
     if (this.#saved === undefined || conflicts.length === 0) return conflicts
     throw refusal(`${conflicts[0]}`)

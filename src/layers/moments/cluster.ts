@@ -5,24 +5,15 @@ import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { type ClusterId, type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
 import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../base/protocol/limits.ts'
 import type { KeySpan, ScanRequest } from '../../base/protocol/reads/scan.ts'
-import { toPromise } from '../../client/calls/promises.ts'
+import { runCall, runOperation } from '../../client/calls/promises.ts'
 import { runtimeOf } from '../../client/calls/runtime.ts'
 import { clusterMapOf } from '../../client/keys/scan.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { CutOptions } from '../../client/operations/moments/cut.ts'
-import {
-  type RangeOutcome,
-  readHistoryRange
-} from '../../client/operations/moments/history-range.ts'
-import type {
-  CallKind,
-  CallOf,
-  CallOutcome,
-  RequestOptions
-} from '../../client/routing/calls/types.ts'
+import { fetchRange, findMoment } from '../../client/operations/moments/history-range.ts'
+import type { CallKind, CallOf, RequestOptions } from '../../client/routing/calls/types.ts'
 import type { Batches } from './merge.ts'
-import { findMoment } from './open-cuts.ts'
 
 /** A tool's connection. Functions reject with KeyMeshError or the reason of the signal. */
 export interface Cluster<Context = CallContext> {
@@ -77,9 +68,7 @@ export function call<Kind extends CallKind>(
   operation: CallOf<Kind>,
   options?: Partial<RequestOptions>
 ) {
-  return toPromise<CallOutcome<Kind>>(signal, (done) =>
-    context.call<Kind>(operation, { timeoutMs, queues: true, ...options }, done)
-  )
+  return runCall<Kind>(context, operation, { timeoutMs, queues: true, ...options }, signal)
 }
 
 export const inAllGroups = <T>(
@@ -102,14 +91,15 @@ export async function clocksOf(cluster: Caller): Promise<Record<'time' | 'date',
 export async function presentOf(cluster: Cluster, groups?: readonly GroupId[]): Promise<Stamp> {
   const { context, timeoutMs, signal } = cluster
   const query = { map: mapOf(cluster), timeoutMs, ...(groups && { groups }) }
-  return (await findMoment(context, query, signal)).stamp
+  return (await runOperation(findMoment(context, query), signal)).stamp
 }
 
 /** Like `presentOf`, but returns undefined if a partition has no history. */
 export async function recordedPresentOf(cluster: Cluster): Promise<Stamp | undefined> {
   const { context, timeoutMs, signal } = cluster
-  const { range } = await toPromise<RangeOutcome>(signal, (done) =>
-    readHistoryRange(context, { map: mapOf(cluster), timeoutMs }, done)
+  const { range } = await runOperation(
+    fetchRange(context, { map: mapOf(cluster), timeoutMs }),
+    signal
   )
   return range.oldest <= range.now ? range.now : undefined
 }

@@ -6,12 +6,9 @@ import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { settingOf } from '../../base/protocol/settings/values.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
-import { hasCode, isTemporary, toPromise } from '../../client/calls/promises.ts'
+import { hasCode, isTemporary, runOperation } from '../../client/calls/promises.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
-import {
-  type RangeOutcome,
-  readHistoryRange
-} from '../../client/operations/moments/history-range.ts'
+import { fetchRange, findMoment } from '../../client/operations/moments/history-range.ts'
 import type { At } from '../../client/operations/moments/moment-cursor.ts'
 import { MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import {
@@ -21,7 +18,7 @@ import {
 } from '../../client/operations/scans/scan.ts'
 import { type Attempt, attemptOf } from '../../client/transactions/transaction-attempt.ts'
 import type { Batches } from './merge.ts'
-import { findMoment, type OpenCut, withCuts } from './open-cuts.ts'
+import { type OpenCut, withCuts } from './open-cuts.ts'
 import { isStandby } from './read-seal.ts'
 import { batchesOf } from './scan-batches.ts'
 import { IncompleteStandby, openWholeMoment } from './whole-moment.ts'
@@ -86,7 +83,7 @@ export function readConsistently<L, R>(
 /** Has no alternative, because every other way would show the present. */
 async function loadPast<L>(job: Job<L>): Promise<Loaded<L>> {
   const { context, map, timeoutMs, at, signal } = job
-  const { stamp } = await findMoment(context, { map, timeoutMs, at }, signal)
+  const { stamp } = await runOperation(findMoment(context, { map, timeoutMs, at }), signal)
   return await loadFromCut(job, stamp)
 }
 
@@ -121,9 +118,7 @@ const isRefusal = (error: unknown): error is KeyMeshError =>
 
 async function loadFromHistory<L>(job: Job<L>): Promise<Loaded<L>> {
   const { context, map, timeoutMs, signal } = job
-  const { range } = await toPromise<RangeOutcome>(signal, (done) =>
-    readHistoryRange(context, { map, timeoutMs }, done)
-  )
+  const { range } = await runOperation(fetchRange(context, { map, timeoutMs }), signal)
   const { isEnabled, oldest, now: stamp } = range
   // The history may have been turned off since the client got its map.
   if (!isEnabled || oldest > stamp) throw errorOf(failure('compacted', MOMENT_DROPPED))

@@ -6,12 +6,13 @@ import type { ReadRecord } from '../../base/protocol/reads/read.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import type { Entry, Key } from '../../client/api/key-api.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
-import { toPromise } from '../../client/calls/promises.ts'
+import { runOperation } from '../../client/calls/promises.ts'
 import { clusterMapOf } from '../../client/keys/scan.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
+import { findMoment } from '../../client/operations/moments/history-range.ts'
 import type { At } from '../../client/operations/moments/moment-cursor.ts'
-import { type EntriesOutcome, MomentReader } from '../../client/operations/moments/moment-reader.ts'
-import { findMoment, withCuts } from './open-cuts.ts'
+import { MomentReader } from '../../client/operations/moments/moment-reader.ts'
+import { withCuts } from './open-cuts.ts'
 
 interface RecordQuery {
   readonly stamp: Stamp
@@ -32,7 +33,7 @@ export async function readKeyAt<V>(
   const map = clusterMapOf(context)
   const fullKey = namespace.fullKey(key)
   const groups = [groupOfPartition(partitionOf(fullKey, map.settings.partitions))]
-  const { stamp } = await findMoment(context, { map, timeoutMs, groups, at }, signal)
+  const { stamp } = await runOperation(findMoment(context, { map, timeoutMs, groups, at }), signal)
   const record = await readRecordAt(context, fullKey, { stamp, timeoutMs, signal })
   return namespace.decoderFor(key).entry<V>(record)
 }
@@ -57,9 +58,7 @@ export function readRecordAt(
     // The reader looks a cut up by its partition, and uses only that of the key.
     const cuts = new Array<Cut>(partitions).fill(moment.cuts[0] as Cut)
     const reader = new MomentReader(context, { ...moment, cuts }, { timeoutMs, knownUpTo: [] })
-    const { entries } = await toPromise<EntriesOutcome>(signal, (done) =>
-      reader.getMany([key], timeoutMs, done)
-    )
+    const { entries } = await runOperation(reader.getMany([key], timeoutMs), signal)
     return entries[0]
   })
 }

@@ -7,10 +7,10 @@ import { partitionOf } from '../../base/protocol/keys/partitioning.ts'
 import { TIMEOUT_MS_MAX, transferMsMax, VALUE_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { PageChange } from '../../base/protocol/redis/pages.ts'
-import { toPromise } from '../../client/calls/promises.ts'
+import { runOperation, toPromise } from '../../client/calls/promises.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import { ClusterCut, type CutOutcome, type Moment } from '../../client/operations/moments/cut.ts'
-import { type EntriesOutcome, MomentReader } from '../../client/operations/moments/moment-reader.ts'
+import { MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { groupOf } from '../../client/routing/calls/transaction-plan.ts'
 import { ALL_KEYS, type Cluster, cutOfAll, partitionsOf, recordedPresentOf } from './cluster.ts'
 import { pagesOf, shiftedContent } from './contents.ts'
@@ -160,9 +160,7 @@ async function entriesOf(
   reader: MomentReader,
   keys: readonly Uint8Array[]
 ): Promise<readonly StoredKey[]> {
-  const { entries } = await toPromise<EntriesOutcome>(signal, (done) =>
-    reader.getMany(keys, timeoutMs, done)
-  )
+  const { entries } = await runOperation(reader.getMany(keys, timeoutMs), signal)
   return entries.filter((entry) => entry !== undefined)
 }
 

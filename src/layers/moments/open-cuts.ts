@@ -6,19 +6,9 @@ import {
   type CutOutcome,
   type Moment
 } from '../../client/operations/moments/cut.ts'
-import { type MomentOutcome, resolveMoment } from '../../client/operations/moments/history-range.ts'
 
 /** Rejects with KeyMeshError or the reason of the signal. */
 export type OpenCut = (options: CutOptions) => Promise<Moment>
-
-/** `resolveMoment` as a promise. */
-export function findMoment(
-  context: BackupContext,
-  query: Parameters<typeof resolveMoment>[1],
-  signal: AbortSignal | undefined
-): Promise<Extract<MomentOutcome, { readonly ok: true }>> {
-  return toPromise<MomentOutcome>(signal, (done) => resolveMoment(context, query, done))
-}
 
 /** The moments that `work` opens stay readable until it ends. */
 export async function withCuts<T>(

@@ -6,11 +6,10 @@ import type { Codec, Entry } from '../../client/api/key-api.ts'
 import { checkNames } from '../../client/calls/arguments.ts'
 import { type ClientInternals, internalsOf } from '../../client/calls/internals.ts'
 import type { Namespace } from '../../client/calls/namespace.ts'
-import { toPromise } from '../../client/calls/promises.ts'
+import { runCall, toPromise } from '../../client/calls/promises.ts'
 import { bytes } from '../../client/codecs/codecs.ts'
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
 import type { TransactionOutcome } from '../../client/operations/transactions/transaction-steps.ts'
-import type { OnOutcome } from '../../client/routing/calls/types.ts'
 import { parseChecks, parseSteps } from '../../client/transactions/transaction-arguments.ts'
 import type { QueueOptions, Telemetry } from './api.ts'
 import { checkOnePartition, prefixOfQueue } from './names.ts'
@@ -65,9 +64,7 @@ export class Store<T, V> {
   async read(key: Uint8Array, signal: AbortSignal): Promise<Stored> {
     const { context, timeoutMs } = this.client
     const get = { kind: 'get', key: this.namespace.fullKey(key), consistency: 'strong' } as const
-    const { record } = await toPromise(signal, (done: OnOutcome<'get'>) =>
-      context.call(get, { timeoutMs }, done)
-    )
+    const { record } = await runCall<'get'>(context, get, { timeoutMs }, signal)
     return this.namespace.decoderFor(key).entry(record)
   }
 
@@ -95,8 +92,11 @@ export class Store<T, V> {
   async awaitJobs(countMax: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
     this.client.checkOpen()
     const operation = { kind: 'await-jobs', prefix: this.#prefix, countMax } as const
-    const { ids } = await toPromise(signal, (done: OnOutcome<'await-jobs'>) =>
-      this.client.context.call(operation, POLL_OPTIONS, done)
+    const { ids } = await runCall<'await-jobs'>(
+      this.client.context,
+      operation,
+      POLL_OPTIONS,
+      signal
     )
     return ids.map((id) => new Uint8Array(id))
   }

@@ -6,13 +6,10 @@ import type { KeySpan } from '../../base/protocol/reads/scan.ts'
 import { isWithin, type WatchedChange } from '../../base/protocol/reads/watch.ts'
 import type { CallOptions, Range } from '../../client/api/key-api.ts'
 import { type ClientInternals, internalsOf } from '../../client/calls/internals.ts'
-import { toPromise } from '../../client/calls/promises.ts'
+import { runOperation, toPromise } from '../../client/calls/promises.ts'
 import { clusterMapOf, partitionCount } from '../../client/keys/scan.ts'
 import { ChangeFeed } from '../../client/operations/changes/change-feed.ts'
-import {
-  type RangeOutcome,
-  readHistoryRange
-} from '../../client/operations/moments/history-range.ts'
+import { fetchRange } from '../../client/operations/moments/history-range.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import { InitialWatcher } from '../../client/operations/watches/initial-watcher.ts'
 import { sharedOf } from '../../client/operations/watches/watch-context.ts'
@@ -166,8 +163,9 @@ export class RowFeed {
     const { context } = this.#client
     const { timeout: timeoutMs = this.#client.timeoutMs } = options
     if (this.isConsistent) {
-      const { range } = await toPromise(options.signal, (done: (outcome: RangeOutcome) => void) =>
-        readHistoryRange(context, { map: clusterMapOf(context), timeoutMs }, done)
+      const { range } = await runOperation(
+        fetchRange(context, { map: clusterMapOf(context), timeoutMs }),
+        options.signal
       )
       return () => this.#reaches(range.now)
     }

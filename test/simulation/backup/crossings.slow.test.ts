@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
@@ -95,7 +96,10 @@ scenario('Redis keys of one batch are reported as a doubt', async (kv) => {
   const at = await momentOf(kv)
   const commands = [['mset', 'in', '1', 'out', '1']] as const
   await new Promise((resolve) =>
-    remote.call({ database: 0, key: 'in', commands, isWrite: true }, { timeoutMs: 5_000 }, resolve)
+    spawn(
+      remote.call({ database: 0, key: 'in', commands, isWrite: true }, { timeoutMs: 5_000 }),
+      resolve
+    )
   )
   const { doubt } = await restoreToMoment(kv, { at, prefix: '{redis:0}in' })
   expect(doubt).toMatchObject({ outside: utf8('{redis:0}out'), isCertain: false })

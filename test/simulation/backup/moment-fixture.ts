@@ -3,14 +3,16 @@ import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import { readChoice } from '../../../src/cli/backup/names.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
+import { runOperation } from '../../../src/client/calls/promises.ts'
 import { bytes } from '../../../src/client/codecs/codecs.ts'
 import { resolveTypedTime } from '../../../src/client/keys/typed-time.ts'
+import { findMoment } from '../../../src/client/operations/moments/history-range.ts'
 import type { At } from '../../../src/client/operations/moments/moment-cursor.ts'
 import type { Crossing } from '../../../src/layers/backup/moments/crossings.ts'
 import { MomentRestore } from '../../../src/layers/backup/moments/moment-restore.ts'
 import type { Scope } from '../../../src/layers/backup-files/scope.ts'
 import type { Change } from '../../../src/layers/loading/stores/store-restore.ts'
-import { findMoment, withCuts } from '../../../src/layers/moments/open-cuts.ts'
+import { withCuts } from '../../../src/layers/moments/open-cuts.ts'
 
 export interface MomentOptions {
   readonly at: At
@@ -44,7 +46,7 @@ export async function restoreToMoment<V>(client: KeyMesh<V>, options: MomentOpti
   if (prefix !== undefined) values.set('prefix', prefix)
   if (toPrefix !== undefined) values.set('toPrefix', toPrefix)
   const choices = [readChoice(values, { prefix: utf8('') })]
-  const { stamp } = await findMoment(context, { map, timeoutMs, at }, signal)
+  const { stamp } = await runOperation(findMoment(context, { map, timeoutMs, at }), signal)
   const [planned, changes, skipped]: [string[], string[], string[]] = [[], [], []]
   const onSkipped = (message: string): void => void skipped.push(message)
   const { splitsTransactions = false } = options

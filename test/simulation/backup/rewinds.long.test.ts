@@ -1,10 +1,11 @@
 import { expect, test } from 'vitest'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import { ClusterCut, type CutOutcome } from '../../../src/client/operations/moments/cut.ts'
 import {
-  type MomentOutcome,
-  resolveMoment
+  findMoment,
+  type MomentOutcome
 } from '../../../src/client/operations/moments/history-range.ts'
 import {
   type EntriesOutcome,
@@ -36,7 +37,7 @@ class Fixture {
     this.write('old')
     const query = { ...OPTIONS, map: this.router.view?.map as ClusterMap }
     const resolved = awaitResult<MomentOutcome>(this.cluster, (done) =>
-      resolveMoment(this.router, query, done)
+      spawn(findMoment(this.router, query), done)
     )
     if (!resolved.ok) throw new Error(resolved.failure.message)
     this.stamp = resolved.stamp
@@ -77,7 +78,7 @@ class Fixture {
     const { moment } = Object(this.#outcome)
     const reader = new MomentReader(this.router, moment, { ...OPTIONS, knownUpTo: [] })
     const read = awaitResult<EntriesOutcome>(this.cluster, (done) =>
-      reader.getMany(KEYS.map(utf8), OPTIONS.timeoutMs, done)
+      spawn(reader.getMany(KEYS.map(utf8), OPTIONS.timeoutMs), done)
     )
     const texts = read.ok ? read.entries.map((entry) => entry && utf8Text(entry.value)) : read
     expect(texts).toEqual(KEYS.map(() => 'old'))

@@ -2,9 +2,10 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
+import { runOperation } from '../../../src/client/calls/promises.ts'
+import { findMoment } from '../../../src/client/operations/moments/history-range.ts'
 import type { At } from '../../../src/client/operations/moments/moment-cursor.ts'
 import { Undo, type UndoRequest } from '../../../src/layers/backup/undo/undo.ts'
-import { findMoment } from '../../../src/layers/moments/open-cuts.ts'
 import { momentOf } from './moment-fixture.ts'
 
 export interface Window {
@@ -32,7 +33,7 @@ export async function undoWindow(kv: KeyMesh, options: UndoOptions): Promise<str
   const { context } = internalsOf(kv, 'undoWindow()')
   const map = context.map as ClusterMap
   const stampOf = async (at: At) =>
-    (await findMoment(context, { map, timeoutMs, at }, signal)).stamp
+    (await runOperation(findMoment(context, { map, timeoutMs, at }), signal)).stamp
   const window = { since: await stampOf(options.since), until: await stampOf(options.until) }
   const undo = new Undo({
     ...options,

@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { z } from 'zod'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { claimPrefix } from '../../../src/client/keys/claim-prefix.ts'
@@ -212,7 +213,7 @@ scenario('a Redis list is restored if only one of its pages differs', async (kv)
   const write = (argv: Argv) =>
     new Promise((resolve) => {
       const request = { database: 0, key: 'list', commands: [argv], isWrite: true }
-      remote.call(request, { timeoutMs: 5_000 }, resolve)
+      spawn(remote.call(request, { timeoutMs: 5_000 }), resolve)
     })
   const items = Array.from({ length: 300 }, (_, i) => String(i).padEnd(100))
   await write(['rpush', 'list', ...items])

@@ -1,9 +1,10 @@
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import type { Random } from '../../../src/base/platform/random.ts'
 import { DATE_TOLERANCE_MS } from '../../../src/base/protocol/history/dates.ts'
 import { timeOfMoment } from '../../../src/base/protocol/history/moment.ts'
 import {
-  type MomentOutcome,
-  resolveMoment
+  findMoment,
+  type MomentOutcome
 } from '../../../src/client/operations/moments/history-range.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
@@ -105,7 +106,9 @@ function checkMomentOf(cluster: SimulatedCluster, date: number, time: number): v
   const map = router.view?.map
   if (map === undefined) return
   const query = { map, timeoutMs: 5_000, at: new Date(date) }
-  const outcome = awaitResult<MomentOutcome>(cluster, (done) => resolveMoment(router, query, done))
+  const outcome = awaitResult<MomentOutcome>(cluster, (done) =>
+    spawn(findMoment(router, query), done)
+  )
   const errorMs = outcome.ok ? timeOfMoment(outcome.stamp) - time : 0
   if (Math.abs(errorMs) > ERROR_MS_MAX)
     throw new Violation(`at cluster version ${map.clusterVersion}, a date is off by ${errorMs} ms`)

@@ -1,9 +1,10 @@
 import { expect, test } from 'vitest'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import { statusResult, summarizeView } from '../../../src/cli/cluster/status.ts'
 import {
-  type MomentOutcome,
-  resolveMoment
+  findMoment,
+  type MomentOutcome
 } from '../../../src/client/operations/moments/history-range.ts'
 import { UNIX_START } from '../../../src/testing/simulation/simulator.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
@@ -26,7 +27,7 @@ const errorsOf = (cluster: SimulatedCluster): readonly number[] =>
 
 function resolve(cluster: SimulatedCluster, date: number): MomentOutcome {
   const query = { map: poll(cluster).map, timeoutMs: 5_000, at: new Date(date) }
-  return awaitResult(cluster, (done) => resolveMoment(routerOf(cluster), query, done))
+  return awaitResult(cluster, (done) => spawn(findMoment(routerOf(cluster), query), done))
 }
 
 const statusText = (cluster: SimulatedCluster): string =>

@@ -10,10 +10,7 @@ import type { NewSettings } from '../../../src/base/protocol/settings/table.ts'
 import { endsWait, isPlacementSettled, MoveProgress } from '../../../src/cli/cluster/change.ts'
 import { MoveEstimate } from '../../../src/cli/cluster/move-estimate.ts'
 import { obstacleToWait, summarizeView } from '../../../src/cli/cluster/status.ts'
-import {
-  fetchPlacementStatus,
-  type PlacementStatusOutcome
-} from '../../../src/client/operations/cluster/cluster-admin.ts'
+import type { PlacementStatusOutcome } from '../../../src/client/operations/cluster/cluster-admin.ts'
 import { NODE_LIMITS } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -29,7 +26,7 @@ const ONE_LOG: OperatorChange = { type: 'set', settings: { logs: 1 } }
 function placementOf(cluster: SimulatedCluster): PlacementStatus {
   const { router } = cluster.clients[0] as SimulatedClient
   const outcome = awaitResult<PlacementStatusOutcome>(cluster, (done) =>
-    fetchPlacementStatus(router, { timeoutMs: 10_000 }, done)
+    router.call({ kind: 'prospect' }, { timeoutMs: 10_000 }, done)
   )
   if (!outcome.ok) throw new Error(outcome.failure.message)
   return outcome.placement

@@ -1,4 +1,5 @@
 import { expect } from 'vitest'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import type { ClusterView } from '../../../src/base/protocol/cluster/view.ts'
 import type { ClusterStatus } from '../../../src/base/protocol/inspection/api.ts'
 import {
@@ -30,7 +31,9 @@ export const statusAt = (cluster: SimulatedCluster, number: number): ClusterStat
 export function poll(cluster: SimulatedCluster): ClusterView {
   const { router } = cluster.clients[0] as SimulatedClient
   const nodes = router.view?.map.nodes.map(({ id }) => id) ?? []
-  const outcome = awaitResult<PollOutcome>(cluster, (done) => pollCluster(router, nodes, done))
+  const outcome = awaitResult<PollOutcome>(cluster, (done) =>
+    spawn(pollCluster(router, nodes), done)
+  )
   if (!outcome.ok) throw new Error(outcome.failure.message)
   return outcome.view
 }

@@ -1,4 +1,5 @@
 import { beforeAll, beforeEach, describe, expect, test } from 'vitest'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { RemoteRedis } from '../../../src/client/redis/remote-call.ts'
 import { errorReply } from '../../../src/client/redis/reply.ts'
@@ -140,9 +141,11 @@ test('a client runs data commands, but no others', () => {
   const remote = new RemoteRedis(client.router)
   const run = (isWrite: boolean, ...argv: string[]): unknown =>
     awaitResult(cluster, (done) => {
-      remote.call(
-        { database: SPREAD, key: 'k', commands: [argv], isWrite },
-        { timeoutMs: 5_000 },
+      spawn(
+        remote.call(
+          { database: SPREAD, key: 'k', commands: [argv], isWrite },
+          { timeoutMs: 5_000 }
+        ),
         done
       )
     })

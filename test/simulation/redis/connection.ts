@@ -1,4 +1,5 @@
 import { assert } from '../../../src/base/platform/assert.ts'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import { KeyLayout, NO_PLACEMENTS } from '../../../src/client/redis/key-layout.ts'
 import type { Argv } from '../../../src/client/redis/reply.ts'
 import {
@@ -104,10 +105,8 @@ export function spread(cluster: SimulatedCluster, database: number): SettingsOut
   const { router } = cluster.clients[0] ?? {}
   assert(router !== undefined, 'the cluster has no client')
   return awaitResult(cluster, (done) => {
-    updateSettings(
-      router,
-      { timeoutMs: 5_000 },
-      (all) => withPlacement(all, database, 'spread'),
+    spawn(
+      updateSettings(router, { timeoutMs: 5_000 }, (all) => withPlacement(all, database, 'spread')),
       done
     )
   })

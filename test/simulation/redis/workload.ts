@@ -1,3 +1,4 @@
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { DATABASES } from '../../../src/base/protocol/redis/databases.ts'
 import type { Reply } from '../../../src/client/redis/reply.ts'
@@ -73,10 +74,8 @@ export class RedisWorkload implements Workload {
     const router = this.#cluster.clients[0]?.router
     if (router !== undefined) {
       const options = { timeoutMs: 5_000 }
-      updateSettings(
-        router,
-        options,
-        (all) => withPlacement(all, SPREAD_DATABASE, 'spread'),
+      spawn(
+        updateSettings(router, options, (all) => withPlacement(all, SPREAD_DATABASE, 'spread')),
         () => {}
       )
     }

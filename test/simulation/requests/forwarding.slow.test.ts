@@ -3,10 +3,7 @@ import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { LockResult } from '../../../src/base/protocol/commands/lock.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
-import {
-  changeCluster,
-  fetchPlacementStatus
-} from '../../../src/client/operations/cluster/cluster-admin.ts'
+import { changeCluster } from '../../../src/client/operations/cluster/cluster-admin.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type { TransactionOutcome } from '../../../src/client/operations/transactions/transaction-steps.ts'
 import { Watcher, type WatchItem } from '../../../src/client/operations/watches/watcher.ts'
@@ -151,7 +148,7 @@ test('forwards cluster status requests and cluster changes', () => {
   const outcomes: unknown[] = []
   const options = { timeoutMs: TIMEOUT_MS }
   const done = (outcome: unknown): void => void outcomes.push(outcome)
-  fetchPlacementStatus(client.router, options, done)
+  client.router.call({ kind: 'prospect' }, options, done)
   changeCluster(client.router, { type: 'set', settings: { movesMax: 3 } }, options, done)
   expect(cluster.runTo(TIMEOUT_MS, () => outcomes.length === 2)).toBe(true)
   expect(outcomes).toMatchObject([{ ok: true }, { ok: true }])

@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../src/base/protocol/cluster/map.ts'
 import type { Change } from '../../../src/client/api/watch-api.ts'
 import {
@@ -119,7 +120,7 @@ test('the history of a key is read newest first, in pages, up to the present', (
   }
   const pagesBefore = (before?: number): unknown[] => {
     const page = awaitResult<KeyHistoryOutcome>(cluster, (done) =>
-      readKeyHistory(context, { ...query, before }, done)
+      spawn(readKeyHistory(context, { ...query, before }), done)
     )
     if (!page.ok) throw new Error(page.failure.message)
     const text = page.changes.map(

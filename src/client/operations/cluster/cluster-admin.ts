@@ -1,26 +1,23 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { type Coroutine, suspend, Task } from '../../../base/platform/coroutine.ts'
 import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster/operation.ts'
-import { type Code, type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
+import {
+  type Code,
+  type Failed,
+  type Failure,
+  failure,
+  type OrFailure
+} from '../../../base/protocol/errors.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { RequestOptions } from '../../routing/calls/types.ts'
-import { request } from '../requests.ts'
+import { request, startOperation } from '../requests.ts'
 import { type AdminContext, awaitHistorySettings } from './history-status.ts'
 
-const STATUS_UNKNOWN = markRepeatable(
-  failure(
-    'unknown_outcome',
-    'the change was applied, but the cluster status could not be read afterwards',
-    'unknown'
-  )
+const STATUS_UNKNOWN = appliedBut(
+  'the change was applied, but the cluster status could not be read afterwards'
 )
-
-const HISTORY_PENDING = markRepeatable(
-  failure(
-    'unknown_outcome',
-    'the setting was changed, but not all partitions follow it yet; see "keymesh status"',
-    'unknown'
-  )
+const HISTORY_PENDING = appliedBut(
+  'the setting was changed, but not all partitions follow it yet; see "keymesh status"'
 )
 
 const TOO_FEW_NODES =
@@ -68,29 +65,21 @@ function* applyChange(
     if (!before.ok) return before
   }
   const operation = { type: 'change-cluster', change } as const
-  const sent = yield* request(
-    context,
-    { kind: 'mutate', group: SYSTEM_GROUP, operation },
-    remaining()
-  )
+  const mutation = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
+  const sent = yield* request<'mutate'>(context, mutation, remaining())
   if (!sent.ok) return { ok: false, failure: markRepeatable(sent.failure) }
   if (sent.result.type === 'refused')
     return { ok: false, failure: parseRejection(sent.result.reason) }
   const after = yield* request(context, { kind: 'prospect' }, remaining())
-  if (!after.ok) return { ok: false, failure: STATUS_UNKNOWN }
+  if (!after.ok) return STATUS_UNKNOWN
   if (change.type !== 'set' || change.settings.historyMs === undefined) return after
-  const areInEffect = yield* suspend<boolean>((done) =>
-    awaitHistorySettings(context, after.placement.view.map, remainingMs(), done)
-  )
-  return areInEffect ? after : { ok: false, failure: HISTORY_PENDING }
+  const wait = awaitHistorySettings(context, after.placement.view.map, remainingMs())
+  const areInEffect = yield* suspend<boolean | Failed>((done) => startOperation(wait, done))
+  return areInEffect === true ? after : HISTORY_PENDING
 }
 
-export function fetchPlacementStatus(
-  context: Pick<AdminContext, 'call'>,
-  options: RequestOptions,
-  done: (outcome: PlacementStatusOutcome) => void
-): Cancel {
-  return context.call({ kind: 'prospect' }, options, done)
+function appliedBut(message: string): Failed {
+  return { ok: false, failure: markRepeatable(failure('unknown_outcome', message, 'unknown')) }
 }
 
 function markRepeatable(failed: Failure): Failure {

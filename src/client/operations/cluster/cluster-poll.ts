@@ -1,4 +1,4 @@
-import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, inParallel } from '../../../base/platform/coroutine.ts'
 import { unlessMalformed } from '../../../base/protocol/bytes.ts'
 import {
   type ClusterView,
@@ -9,8 +9,8 @@ import {
 import { CODES, failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import { NO_PROBLEMS } from '../../../base/protocol/health/report.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import type { CallOutcome } from '../../routing/calls/types.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
+import { request } from '../requests.ts'
 
 /** A node that does not answer within this time, plus the client's round trips, is unreachable. */
 const ANSWER_MS = 2_000
@@ -28,36 +28,15 @@ export type PollOutcome = OrFailure<{ readonly view: ClusterView }>
  * Asks `nodes` for their views, and combines what each one says about itself. One node's view can
  * be seconds old, but this one shows a failure that has just happened. It needs no majority.
  */
-export function pollCluster(
-  context: Context,
-  nodes: readonly NodeId[],
-  done: (outcome: PollOutcome) => void
-): Cancel {
+export function* pollCluster(context: Context, nodes: readonly NodeId[]): Coroutine<PollOutcome> {
   const views = new Map<NodeId, ClusterView>()
   const options = { timeoutMs: ANSWER_MS + 2 * context.roundTripMs }
-  const waiting = [...nodes]
-  const cancels: Cancel[] = []
-  let remaining = nodes.length
-  const queryNext = (): void => {
-    const node = waiting.shift()
-    if (node === undefined) return
-    const onOutcome = (outcome: CallOutcome<'view'>): void => {
-      const view = viewIn(outcome)
-      if (view !== undefined) views.set(node, view)
-      if (--remaining === 0) done(combineViews(views))
-      else queryNext()
-    }
-    cancels.push(context.call({ kind: 'view', node }, options, onOutcome))
-  }
-  for (let i = 0; i < CONCURRENCY_MAX; i++) queryNext()
-  return () => {
-    remaining -= waiting.splice(0).length
-    for (const cancel of cancels) cancel()
-  }
-}
-
-function viewIn(outcome: CallOutcome<'view'>): ClusterView | undefined {
-  return unlessMalformed(() => (outcome.ok ? decodeClusterView(outcome.body) : undefined))
+  const ask = (node: NodeId) => request<'view'>(context, { kind: 'view', node }, options)
+  yield* inParallel(nodes, CONCURRENCY_MAX, ask, (outcome, i) => {
+    const view = outcome.ok ? unlessMalformed(() => decodeClusterView(outcome.body)) : undefined
+    if (view !== undefined) views.set(nodes[i] as NodeId, view)
+  })
+  return combineViews(views)
 }
 
 export function combineViews(views: Views): PollOutcome {

@@ -1,5 +1,5 @@
-import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
-import { type Coroutine, sleep, spawn, Task } from '../../../base/platform/coroutine.ts'
+import type { TimeDeps } from '../../../base/platform/clock.ts'
+import { type Coroutine, sleep } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { HistoryStatus } from '../../../base/protocol/history/status.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
@@ -11,20 +11,12 @@ export interface AdminContext extends TimeDeps {
 
 const RETRY_MS = 50
 
-/**
- * Adds up the histories of all partitions, or passes undefined if one does not answer. `done` is
- * not called after cancellation.
- */
-export function readHistoryStatus(
+/** Adds up the histories of all partitions. Returns undefined if one does not answer. */
+export function* readHistoryStatus(
   context: Pick<AdminContext, 'call'>,
   map: ClusterMap,
-  timeoutMs: number,
-  done: (status: HistoryStatus | undefined) => void
-): Cancel {
-  return spawn(fetchStatus(context, map, timeoutMs), done)
-}
-
-function* fetchStatus(context: Pick<AdminContext, 'call'>, map: ClusterMap, timeoutMs: number) {
+  timeoutMs: number
+): Coroutine<HistoryStatus | undefined> {
   const groups = allGroups(map.settings.partitions)
   const calls = groups.map((group) => ({ kind: 'history-status', group }) as const)
   const all = yield* callAll<'history-status'>(context, calls, timeoutMs)
@@ -37,28 +29,15 @@ const combine = (a: HistoryStatus, b: HistoryStatus): HistoryStatus => ({
   oldest: Math.max(a.oldest, b.oldest)
 })
 
-/**
- * Waits until all partitions follow the history settings of `map`. `done` is called once, with
- * false after a timeout or a cancellation.
- */
-export function awaitHistorySettings(
-  context: AdminContext,
-  map: ClusterMap,
-  timeoutMs: number,
-  done: (areInEffect: boolean) => void
-): Cancel {
+/** Waits until all partitions follow the history settings of `map`. False after the timeout. */
+export function* awaitHistorySettings(context: AdminContext, map: ClusterMap, timeoutMs: number) {
   const deadline = context.clock.monotonic() + timeoutMs
   const remainingMs = (): number => Math.max(1, deadline - context.clock.monotonic())
-  function* poll(): Coroutine<boolean> {
-    for (;;) {
-      const status = yield* fetchStatus(context, map, remainingMs())
-      if (status === undefined) return false
-      if (status.version >= (map.history?.version ?? 0)) return true
-      if (remainingMs() <= RETRY_MS) return false
-      yield* sleep(context.timers, RETRY_MS)
-    }
+  for (;;) {
+    const status = yield* readHistoryStatus(context, map, remainingMs())
+    if (status === undefined) return false
+    if (status.version >= (map.history?.version ?? 0)) return true
+    if (remainingMs() <= RETRY_MS) return false
+    yield* sleep(context.timers, RETRY_MS)
   }
-  const task = new Task(poll(), done)
-  task.start()
-  return () => task.end(false)
 }

@@ -1,4 +1,3 @@
-import type { Cancel } from '../../../base/platform/clock.ts'
 import { type Coroutine, sleep } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
@@ -13,7 +12,6 @@ import type { HistoryRange } from '../../../base/protocol/history/range.ts'
 import { STAMP_LEAD_MS_MAX, type Stamp } from '../../../base/protocol/history/stamp.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { CallContext } from '../call-context.ts'
-import { startOperation } from '../requests.ts'
 import { ambiguityOf } from './ambiguous-dates.ts'
 import { allGroups, callAll } from './call-all.ts'
 import { type At, parseMomentCursor } from './moment-cursor.ts'
@@ -30,7 +28,7 @@ interface RangeQuery {
   readonly at?: At | undefined
 }
 
-export type RangeOutcome = OrFailure<{ readonly range: HistoryRange }>
+type RangeOutcome = OrFailure<{ readonly range: HistoryRange }>
 export type MomentOutcome = OrFailure<{ readonly range: HistoryRange; readonly stamp: Stamp }>
 
 export const STAMPS_AHEAD = 'ambiguous, because clocks were set back, so use a cursor'
@@ -39,24 +37,6 @@ const RETRY_MS = 100
 const RETRIES_MAX = 20
 /** A time that is at most this far ahead may be the present by the caller's clock. */
 const CLOCK_LEAD_MS_MAX = 1_000
-
-/** `fetchRange` with a callback, which is called once, also after cancellation. */
-export function readHistoryRange(
-  context: RangeContext,
-  query: RangeQuery,
-  done: (outcome: RangeOutcome) => void
-): Cancel {
-  return startOperation(fetchRange(context, query), done)
-}
-
-/** `findMoment` with such a callback. */
-export function resolveMoment(
-  context: RangeContext,
-  query: RangeQuery,
-  done: (outcome: MomentOutcome) => void
-): Cancel {
-  return startOperation(findMoment(context, query), done)
-}
 
 /**
  * Reads which moments the partitions have in common. It waits briefly for a history that was just

@@ -23,8 +23,7 @@ import {
   type ScanPage,
   type ScanRequest
 } from '../../../base/protocol/reads/scan.ts'
-import type { CallOf, CallOutcome } from '../../routing/calls/types.ts'
-import { startOperation } from '../requests.ts'
+import type { CallOf, OnOutcome } from '../../routing/calls/types.ts'
 import { type ScanContext, ScanStream, type StreamQuery } from '../scans/scan.ts'
 import { allGroups, callAll } from './call-all.ts'
 import type { BackupContext, Moment } from './cut.ts'
@@ -40,12 +39,6 @@ interface ReadOptions {
   readonly timeoutMs: number
   /** `Cut.settledUpTo` of each partition in an earlier backup; empty for a full backup. */
   readonly knownUpTo: readonly number[]
-}
-
-interface Range {
-  readonly groups: readonly GroupId[]
-  readonly span: KeySpan
-  readonly limit: number | undefined
 }
 
 /** Few and small reads keep the nodes responsive to other requests. */
@@ -87,8 +80,7 @@ export class MomentReader {
 
   /** The entries of the stream are MomentEntry objects. */
   keys(span: KeySpan = EVERYTHING): ScanStream {
-    const groups = allGroups(this.#moment.cuts.length)
-    return this.#stream({ groups, span, limit: undefined }, undefined)
+    return this.#stream({ groups: allGroups(this.#moment.cuts.length), span })
   }
 
   scan(query: StreamQuery): ScanStream {
@@ -98,31 +90,16 @@ export class MomentReader {
   /** Streams the entry of one key, if it exists. */
   key(key: Uint8Array): ScanStream {
     const span = { start: key, end: keyAfter(key) }
-    return this.#stream({ groups: [this.#groupOf(key)], span, limit: 1 }, undefined)
+    return this.#stream({ groups: [this.#groupOf(key)], span, limit: 1 })
   }
 
-  /**
-   * Streams the pages of the Redis collection at `key`. Each entry's key is the page number, as a
-   * u64.
-   */
+  /** Streams the pages of the Redis collection at `key`. Their keys are their numbers, as u64. */
   pages(key: Uint8Array, pageSet: string): ScanStream {
-    const range = { groups: [this.#groupOf(key)], span: EVERYTHING, limit: undefined }
-    return this.#stream(range, { key, pageSet })
+    return this.#stream({ groups: [this.#groupOf(key)], span: EVERYTHING }, { key, pageSet })
   }
 
-  /**
-   * Reads the entries of `keys`, in their order. `done` is called once,
-   * also after cancellation.
-   */
-  getMany(
-    keys: readonly Uint8Array[],
-    timeoutMs: number,
-    done: (outcome: EntriesOutcome) => void
-  ): Cancel {
-    return startOperation(this.#readKeys(keys, timeoutMs), done)
-  }
-
-  *#readKeys(keys: readonly Uint8Array[], timeoutMs: number): Coroutine<EntriesOutcome> {
+  /** Reads the entries of `keys`, in their order. */
+  *getMany(keys: readonly Uint8Array[], timeoutMs: number): Coroutine<EntriesOutcome> {
     const { id, prefix } = this.#moment
     const entries: (MomentEntry | undefined)[] = keys.map(() => undefined)
     const unread = Map.groupBy(keys.entries(), ([, key]) => this.#groupOf(key))
@@ -188,7 +165,10 @@ export class MomentReader {
     return groupOfPartition(partitionOf(key, this.#moment.cuts.length))
   }
 
-  #stream(range: Range, owner: RowsQuery['owner']): ScanStream {
+  #stream(
+    range: Pick<StreamQuery, 'groups' | 'span' | 'limit'>,
+    owner?: RowsQuery['owner']
+  ): ScanStream {
     const query = { ...range, reverse: false, keysOnly: false, consistency: 'strong' } as const
     return new ScanStream(this.scanContext(owner), query, this.#options)
   }
@@ -225,11 +205,7 @@ export class MomentReader {
    * The timeout excludes the time spent waiting for the concurrency limiter. It grows with the
    * window, whose replies share the link and may all be larger than those that have widened it.
    */
-  #read(
-    call: CallOf<'backup'>,
-    timeoutMs: number,
-    done: (outcome: CallOutcome<'backup'>) => void
-  ): Cancel {
+  #read(call: CallOf<'backup'>, timeoutMs: number, done: OnOutcome<'backup'>): Cancel {
     const { clock } = this.#context
     let cancel: Cancel = () => this.#limiter.release(slot)
     const send = (): void => {

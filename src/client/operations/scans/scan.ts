@@ -59,7 +59,7 @@ export interface ScanQuery {
   readonly reverse: boolean
   readonly keysOnly: boolean
   /** The maximum number of entries; undefined for no limit. */
-  readonly limit: number | undefined
+  readonly limit?: number | undefined
   readonly consistency: Consistency
   readonly minApplied?: ReadonlyMap<GroupId, MinApplied>
 }

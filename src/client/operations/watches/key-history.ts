@@ -1,12 +1,11 @@
-import type { Cancel } from '../../../base/platform/clock.ts'
-import { type Coroutine, spawn, suspend, within } from '../../../base/platform/coroutine.ts'
+import { type Coroutine, suspend, within } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { Failed, Failure, OrFailure } from '../../../base/protocol/errors.ts'
 import { type Stamp, stampAt } from '../../../base/protocol/history/stamp.ts'
-import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
-import { partitionOf } from '../../../base/protocol/keys/partitioning.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { keyAfter } from '../../../base/protocol/reads/scan.ts'
 import { bytesOfChange, type WatchedChange } from '../../../base/protocol/reads/watch.ts'
+import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import { findMoment } from '../moments/history-range.ts'
 import type { WatchContext } from './watch-context.ts'
 import { type PollerSpec, WatchPoller } from './watch-poller.ts'
@@ -38,97 +37,83 @@ export interface KeyHistory {
 
 export type KeyHistoryOutcome = OrFailure<KeyHistory>
 
-type Done = (outcome: KeyHistoryOutcome) => void
+/** Where a search is. It holds a valid result at any time, because a timeout may end it. */
+interface Search extends KeyHistoryQuery {
+  readonly groups: readonly [GroupId]
+  changes: readonly WatchedChange[]
+  oldest: Stamp
+  /** The changes up to this stamp are yet to be found. */
+  until: Stamp
+}
 
-/** Reads the changes of one key up to the present. `done` is not called after cancellation. */
-export function readKeyHistory(context: WatchContext, query: KeyHistoryQuery, done: Done): Cancel {
-  return spawn(new KeySearch(context, query).run(), done)
+/** Reads the changes of one key up to the present. */
+export function* readKeyHistory(
+  context: WatchContext,
+  query: KeyHistoryQuery
+): Coroutine<KeyHistoryOutcome> {
+  const { key, map, timeoutMs, before = Infinity } = query
+  const groups = [groupOf(key, map.settings.partitions)] as const
+  const now = yield* findMoment(context, { map, timeoutMs, groups })
+  if (!now.ok) return now
+  const start = { changes: [], oldest: now.range.oldest, until: Math.min(now.stamp, before - 1) }
+  const search: Search = { ...query, groups, ...start }
+  const failed = yield* within(context.timers, timeoutMs, searchBack(context, search))
+  const { changes, oldest, until } = search
+  return failed ?? { ok: true, changes, oldest, isComplete: until <= oldest, next: until + 1 }
 }
 
 /**
  * The history has no index by key, and is read only forwards. The search therefore goes back in
  * ever longer periods, so that it finds recent changes without reading all of it.
  */
-class KeySearch {
-  readonly #context: WatchContext
-  readonly #query: KeyHistoryQuery
-  readonly #group: GroupId
-  #changes: readonly WatchedChange[] = []
-  #oldest: Stamp = 0
-  /** The changes up to this stamp are yet to be found. */
-  #until: Stamp = 0
-
-  constructor(context: WatchContext, query: KeyHistoryQuery) {
-    this.#context = context
-    this.#query = query
-    this.#group = groupOfPartition(partitionOf(query.key, query.map.settings.partitions))
-  }
-
-  *run(): Coroutine<KeyHistoryOutcome> {
-    const { timeoutMs, before = Infinity } = this.#query
-    const now = yield* this.#readRange()
-    if (!now.ok) return now
-    this.#until = Math.min(now.stamp, before - 1)
-    const failed = yield* within(this.#context.timers, timeoutMs, this.#search())
-    const [changes, oldest, until] = [this.#changes, this.#oldest, this.#until]
-    return failed ?? { ok: true, changes, oldest, isComplete: until <= oldest, next: until + 1 }
-  }
-
-  *#readRange() {
-    const now = yield* findMoment(this.#context, { ...this.#query, groups: [this.#group] })
-    if (now.ok) this.#oldest = now.range.oldest
-    return now
-  }
-
-  *#search(): Coroutine<Failed | undefined> {
-    let periodMs = FIRST_PERIOD_MS
-    while (this.#until > this.#oldest && this.#changes.length < this.#query.limit) {
-      const since = Math.max(this.#oldest, this.#until - stampAt(periodMs))
-      const failure = yield* this.#readPeriod(since)
-      if (failure === undefined) {
-        if (this.#until !== since) break
-        periodMs *= PERIOD_GROWTH
-        continue
-      }
-      // Repeat the period if its beginning has been trimmed meanwhile.
-      const now = failure.code === 'compacted' ? yield* this.#readRange() : undefined
-      if (now?.ok === false) return now
-      if (this.#oldest <= since) return { ok: false, failure }
+function* searchBack(context: WatchContext, search: Search): Coroutine<Failed | undefined> {
+  let periodMs = FIRST_PERIOD_MS
+  while (search.until > search.oldest && search.changes.length < search.limit) {
+    const since = Math.max(search.oldest, search.until - stampAt(periodMs))
+    const failure = yield* readPeriod(context, search, since)
+    if (failure === undefined) {
+      if (search.until !== since) break
+      periodMs *= PERIOD_GROWTH
+      continue
     }
-    return undefined
+    // Repeat the period if its beginning has been trimmed meanwhile.
+    const now = failure.code === 'compacted' ? yield* findMoment(context, search) : undefined
+    if (now?.ok === false) return now
+    if (now === undefined || now.range.oldest <= since) return { ok: false, failure }
+    search.oldest = now.range.oldest
   }
+  return undefined
+}
 
-  /** Adds the changes after `since`. If not all of them fit, `#until` stays above `since`. */
-  *#readPeriod(since: Stamp): Coroutine<Failure | undefined> {
-    const { key, limit } = this.#query
-    const [newer, until] = [this.#changes, this.#until]
-    const partition = newWatchedPartition(this.#group, { position: 0 })
-    let kept = newer
-    let newestDropped: Stamp | undefined
-    const spec = { ...this.#query, span: { start: key, end: keyAfter(key) }, prefersLeaders: true }
-    return yield* suspend<Failure | undefined>((done) => {
-      const poller = new WatchPoller(this.#context, spec, {
-        wants: () => true,
-        onStarted: () => poller.closeUpTo(until),
-        onChanges: (_, changes) => {
-          const found = changes.filter(({ stamp = 0 }) => stamp <= until).reverse()
-          const all = [...newer, ...found, ...kept.slice(newer.length)]
-          kept = firstOf(all, limit)
-          newestDropped = all[kept.length]?.stamp ?? newestDropped
-        },
-        onReply: () => {
-          if (partition.closed < until) return
-          poller.close()
-          this.#changes = kept
-          this.#until = newestDropped ?? since
-          done(undefined)
-        },
-        onFailure: done
-      })
-      poller.start([partition], { since, previous: true })
-      return () => poller.close()
+/** Adds the changes after `since`. If not all of them fit, `until` stays above `since`. */
+function readPeriod(context: WatchContext, search: Search, since: Stamp) {
+  const { key, limit, groups, changes: newer, until } = search
+  const partition = newWatchedPartition(groups[0], { position: 0 })
+  let kept = newer
+  let newestDropped: Stamp | undefined
+  const spec = { ...search, span: { start: key, end: keyAfter(key) }, prefersLeaders: true }
+  return suspend<Failure | undefined>((done) => {
+    const poller = new WatchPoller(context, spec, {
+      wants: () => true,
+      onStarted: () => poller.closeUpTo(until),
+      onChanges: (_, changes) => {
+        const found = changes.filter(({ stamp = 0 }) => stamp <= until).reverse()
+        const all = [...newer, ...found, ...kept.slice(newer.length)]
+        kept = firstOf(all, limit)
+        newestDropped = all[kept.length]?.stamp ?? newestDropped
+      },
+      onReply: () => {
+        if (partition.closed < until) return
+        poller.close()
+        search.changes = kept
+        search.until = newestDropped ?? since
+        done(undefined)
+      },
+      onFailure: done
     })
-  }
+    poller.start([partition], { since, previous: true })
+    return () => poller.close()
+  })
 }
 
 function firstOf(changes: readonly WatchedChange[], limit: number): readonly WatchedChange[] {

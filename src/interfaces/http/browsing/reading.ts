@@ -1,7 +1,7 @@
-import { errorOf } from '../../../base/protocol/errors.ts'
 import type { KeyMesh } from '../../../client/api/api.ts'
+import { runOperation } from '../../../client/calls/promises.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
-import { readSettings, type SettingsOutcome } from '../../../client/redis/settings.ts'
+import { readSettings } from '../../../client/redis/settings.ts'
 import type { Backend } from '../../backend/backend.ts'
 
 /** The means of one request to read keys. All of them check the caller's permissions. */
@@ -14,7 +14,6 @@ export interface Reading {
 }
 
 export async function readRedisLayout({ backend, options }: Reading): Promise<KeyLayout> {
-  const outcome = await new Promise<SettingsOutcome>((done) => readSettings(backend, options, done))
-  if (!outcome.ok) throw errorOf(outcome.failure)
-  return new KeyLayout(outcome.settings.placements, backend.map()?.settings.partitions ?? 1)
+  const { settings } = await runOperation(readSettings(backend, options))
+  return new KeyLayout(settings.placements, backend.map()?.settings.partitions ?? 1)
 }

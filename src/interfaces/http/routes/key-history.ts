@@ -1,4 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { spawn } from '../../../base/platform/coroutine.ts'
 import { type Corrected, dateOfStamp } from '../../../base/protocol/history/dates.ts'
 import { bytesOfChange, type WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import {
@@ -54,7 +55,7 @@ export function getKeyHistory(backend: Backend, request: HttpRequest, reply: Htt
       finish({ ok: false, failure: NO_BUDGET })
     })
     const search = { map, key, limit, before, sendPoll, timeoutMs: remainingMs }
-    const cancel = readKeyHistory(contextOf(backend, traceOf(request)), search, finish)
+    const cancel = spawn(readKeyHistory(contextOf(backend, traceOf(request)), search), finish)
     return cancel
   }
   const search = new BudgetedRead(targetOf(backend.output, reply.raw), {

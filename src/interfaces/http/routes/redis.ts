@@ -1,3 +1,4 @@
+import { spawn } from '../../../base/platform/coroutine.ts'
 import { realClock, realTimers, systemRandom } from '../../../base/platform/system.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { DATABASES } from '../../../base/protocol/redis/databases.ts'
@@ -42,7 +43,8 @@ export async function getRedisValue(
   const trace = traceOf(request)
   const missing = failure('not_found', `the key does not exist in database ${database}`)
   const start = (remainingMs: number, mayHold: MayHold, end: (response: ResponseParts) => void) => {
-    readValue(remote, { database, key, ...part }, { timeoutMs: remainingMs, trace }, (outcome) => {
+    const read = readValue(remote, { database, key, ...part }, { timeoutMs: remainingMs, trace })
+    spawn(read, (outcome) => {
       if (!outcome.ok) end(failureResponse(outcome.failure))
       else if (outcome.value === undefined) end(failureResponse(missing))
       else {

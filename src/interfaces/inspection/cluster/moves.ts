@@ -10,11 +10,7 @@ import {
 } from '../../../base/protocol/ids.ts'
 import type { KeyLocation, MovePlan } from '../../../base/protocol/inspection/api.ts'
 import { MOVE_RATE_AUTO } from '../../../base/protocol/limits.ts'
-import { toPromise } from '../../../client/calls/promises.ts'
-import {
-  fetchPlacementStatus,
-  type PlacementStatusOutcome
-} from '../../../client/operations/cluster/cluster-admin.ts'
+import { runCall } from '../../../client/calls/promises.ts'
 import { computePlan, copiesOf } from '../../../core/placement/status/preview.ts'
 import { readSizes } from './figures.ts'
 import type { Survey } from './survey.ts'
@@ -43,8 +39,10 @@ const groupOf = (partition: number | null) =>
   partition === null ? SYSTEM_GROUP : groupOfPartition(partition)
 
 export async function readPlan(survey: Survey, { changes, added }: PlanRequest): Promise<MovePlan> {
-  const { placement } = await toPromise<PlacementStatusOutcome>(undefined, (done) =>
-    fetchPlacementStatus(survey.deps, { timeoutMs: survey.remainingMs }, done)
+  const { placement } = await runCall(
+    survey.deps,
+    { kind: 'prospect' },
+    { timeoutMs: survey.remainingMs }
   )
   const planned = computePlan(
     withAddedNodes(placement, added),

@@ -1,3 +1,4 @@
+import { spawn } from '../../../base/platform/coroutine.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import { KeyLayout, NO_PLACEMENTS } from '../../../client/redis/key-layout.ts'
@@ -44,7 +45,7 @@ export class SettingsCache {
     if (this.#nextRefresh.push(done) > 1) return
     this.#context.timers.soon(() => {
       const waiting = this.#nextRefresh.splice(0)
-      readSettings(this.#context, CALL_OPTIONS, (outcome) => {
+      spawn(readSettings(this.#context, CALL_OPTIONS), (outcome) => {
         const failed = this.#adopt(outcome)
         for (const each of waiting) each(failed)
       })
@@ -52,7 +53,9 @@ export class SettingsCache {
   }
 
   update(change: (settings: Settings) => Settings, done: Done): void {
-    updateSettings(this.#context, UPDATE_OPTIONS, change, (outcome) => done(this.#adopt(outcome)))
+    spawn(updateSettings(this.#context, UPDATE_OPTIONS, change), (outcome) =>
+      done(this.#adopt(outcome))
+    )
   }
 
   #adopt(outcome: SettingsOutcome): Failure | undefined {

@@ -7,7 +7,9 @@ import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import type { KeyMesh } from '../../../client/api/api.ts'
 import { groupsOf } from '../../../client/calls/arguments.ts'
+import { runOperation } from '../../../client/calls/promises.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
+import { findMoment } from '../../../client/operations/moments/history-range.ts'
 import { ScanStream } from '../../../client/operations/scans/scan.ts'
 import { describeScope } from '../../backup-files/scope.ts'
 import { RedisPlacements } from '../../loading/redis-placements.ts'
@@ -24,7 +26,7 @@ import { bytesClient } from '../../moments/bytes-client.ts'
 import { call, refusal } from '../../moments/cluster.ts'
 import { hasSameContent } from '../../moments/contents.ts'
 import { type Batches, mapBatches } from '../../moments/merge.ts'
-import { findMoment, type OpenCut } from '../../moments/open-cuts.ts'
+import type { OpenCut } from '../../moments/open-cuts.ts'
 import { batchesOf, WHOLE_SCAN } from '../../moments/scan-batches.ts'
 import { requireWholeAt } from '../../moments/whole-moment.ts'
 import { type Choice, hasChoice } from '../choice.ts'
@@ -160,7 +162,7 @@ export class MomentRestore {
 
   #findPresent() {
     const { context, map, timeoutMs, signal } = this.#request
-    return findMoment(context, { map, timeoutMs }, signal)
+    return runOperation(findMoment(context, { map, timeoutMs }), signal)
   }
 
   async #write({ beforeWrites, onChange }: RunHooks): Promise<void> {

@@ -1,3 +1,4 @@
+import { spawn } from '../../../../src/base/platform/coroutine.ts'
 import { compareBytes, utf8 } from '../../../../src/base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../../src/base/protocol/cluster/map.ts'
 import type { Failure } from '../../../../src/base/protocol/errors.ts'
@@ -10,7 +11,7 @@ import {
   ClusterCut,
   type Moment
 } from '../../../../src/client/operations/moments/cut.ts'
-import { resolveMoment } from '../../../../src/client/operations/moments/history-range.ts'
+import { findMoment } from '../../../../src/client/operations/moments/history-range.ts'
 import { formatMomentCursor } from '../../../../src/client/operations/moments/moment-cursor.ts'
 import { MomentReader } from '../../../../src/client/operations/moments/moment-reader.ts'
 import type { ScanStream } from '../../../../src/client/operations/scans/scan.ts'
@@ -54,7 +55,7 @@ export class CheckedSnapshot {
   start(): void {
     const { context, map, at } = this.#spec
     const cursor = at === undefined ? undefined : formatMomentCursor(map, at)
-    resolveMoment(context, { map, timeoutMs, at: cursor }, (outcome) => {
+    spawn(findMoment(context, { map, timeoutMs, at: cursor }), (outcome) => {
       if (!outcome.ok) return this.#fail(outcome.failure)
       if (outcome.stamp < this.#stamp)
         throw new Violation(
