@@ -1,7 +1,15 @@
+import { suspend, within } from '../base/platform/coroutine.ts'
 import { realClock, systemRandom } from '../base/platform/system.ts'
 import { emitWarning } from '../base/platform/warnings.ts'
 import type { ClusterView } from '../base/protocol/cluster/view.ts'
-import { errorOf, type Failure, failure, invalid } from '../base/protocol/errors.ts'
+import {
+  errorOf,
+  type Failed,
+  type Failure,
+  failure,
+  invalid,
+  type OrFailure
+} from '../base/protocol/errors.ts'
 import { loadHash } from '../base/protocol/keys/partitioning.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import {
@@ -23,6 +31,7 @@ import {
   checkTimeout
 } from './calls/arguments.ts'
 import { throwWithCallers } from './calls/callers.ts'
+import { runOperation } from './calls/promises.ts'
 import { traceConnections } from './calls/tracing.ts'
 import { jsonOrText } from './codecs/codecs.ts'
 import type { Connector } from './connectors/connector.ts'
@@ -201,16 +210,19 @@ export async function openClient(
   await loadHash()
   const start = async (queuedMs: number): Promise<RequestRouter> => {
     const stalledMs = tokenMs + queuedMs
-    if (stalledMs >= timeoutMs) throw timeoutError(timeoutMs, `not connected; ${seeds.join(', ')}`)
+    if (stalledMs >= timeoutMs)
+      throw errorOf(timedOut(timeoutMs, `not connected; ${seeds.join(', ')}`).failure)
     const transport = await connector.open(handshakeMs, source)
     const router = newRouter(connector, transport, { timeoutMs, tokens, isTool }, observer)
     const cancelNotice = timers.after(WAITING_NOTICE_MS, () =>
       observer?.onWaiting?.(router.connectionProblem)
     )
     try {
-      await waitForClusterMap(router, { timeoutMs, stalledMs, signal, waits })
-    } finally {
-      cancelNotice()
+      const starting = startRouter(router, timeoutMs, stalledMs, waits)
+      await runOperation(starting, signal).finally(cancelNotice)
+    } catch (error) {
+      await new Promise<void>((done) => router.close(done, 0))
+      throw error
     }
     return router
   }
@@ -271,34 +283,14 @@ function loginOf(
   return { handshakeMs, tokens, source: tokens.source }
 }
 
-/** Starts the router. On failure, closes it before rejecting. */
-function waitForClusterMap(
-  router: RequestRouter,
-  options: {
-    readonly timeoutMs: number
-    /** The part of `timeoutMs` that has already passed. */
-    readonly stalledMs: number
-    readonly signal: AbortSignal | undefined
-    readonly waits: boolean
-  }
-): Promise<void> {
-  const { timeoutMs, stalledMs, signal, waits } = options
-  return new Promise((resolve, reject) => {
-    const finish = (settle: () => void): void => {
-      stopTimer()
-      signal?.removeEventListener('abort', onAbort)
-      settle()
-    }
-    const fail = (reason: unknown): void => finish(() => router.close(() => reject(reason), 0))
-    const onAbort = (): void => fail(signal?.reason)
-    const onReady = (): void => finish(resolve)
-    const stopTimer = router.timers.after(timeoutMs - stalledMs, () =>
-      fail(timeoutError(timeoutMs, router.connectionProblem))
-    )
-    signal?.addEventListener('abort', onAbort, { once: true })
-    if (signal?.aborted) onAbort()
-    else router.start(onReady, (failed) => fail(errorOf(failed)), { waits })
+/** Waits for the cluster map. `stalledMs` is the part of the timeout that has already passed. */
+function* startRouter(router: RequestRouter, timeoutMs: number, stalledMs: number, waits: boolean) {
+  const start = suspend<OrFailure<object>>((done) => {
+    const onFailure = (failed: Failure): void => done({ ok: false, failure: failed })
+    router.start(() => done({ ok: true }), onFailure, { waits })
   })
+  const outcome = yield* within(router.timers, timeoutMs - stalledMs, start)
+  return outcome ?? timedOut(timeoutMs, router.connectionProblem)
 }
 
 /** Why the client cannot use the cluster. A node of this build upgrades an old cluster itself. */
@@ -312,11 +304,11 @@ function refusalOf({ refusal, map, versions = new Map() }: ClusterView): Failure
   return failure('too_few_nodes', message)
 }
 
-function timeoutError(timeoutMs: number, problem: string): Error {
+function timedOut(timeoutMs: number, problem: string): Failed {
   const message =
     `could not connect to the cluster within ${timeoutMs} ms (${problem}); ` +
     'check that a node is running at one of the seed addresses'
-  return errorOf(failure('unavailable', message))
+  return { ok: false, failure: failure('unavailable', message) }
 }
 
 function connectorFor({ seeds, token, clusterKey }: ConnectOptions): Connector {

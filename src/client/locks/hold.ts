@@ -120,6 +120,7 @@ class Holder {
 
   async run(): Promise<void> {
     const { signal, spec } = this.#candidacy
+    const { context, timeoutMs } = this.#client
     const { runtime } = this.#kv
     const delayMs = Math.min(RETRY_MS_MAX, spec.ttlMs * RETRY_SHARE)
     try {
@@ -130,7 +131,9 @@ class Holder {
     } catch (error) {
       if (!signal.aborted || !followsAbort(error, signal)) throw error
     } finally {
-      await this.#release()
+      // If the release fails, the lock expires.
+      const grant = this.#grant
+      if (grant) await new Promise((done) => releaseGrant(context, grant, { timeoutMs }, done))
     }
   }
 
@@ -149,7 +152,7 @@ class Holder {
 
   async #serve(grant: Grant): Promise<boolean> {
     const { context, timeoutMs } = this.#client
-    const held = context.locks.hold(grant, { timeoutMs }, true)
+    const held = context.locks.hold(grant, { timeoutMs, isResumable: true })
     try {
       await context.locks.callbacks.track(() => this.#call(held))
       if (!held.isLost) return true
@@ -241,14 +244,6 @@ class Holder {
     const { result } = await runCall(context, { kind: 'mutate-lock', operation }, options, signal)
     this.#grant = renewedGrant(grant, result, since)
     return this.#grant !== undefined
-  }
-
-  /** If the release fails, the lock expires. */
-  #release(): Promise<void> {
-    const { context, timeoutMs } = this.#client
-    const grant = this.#grant
-    if (grant === undefined) return Promise.resolve()
-    return new Promise((resolve) => releaseGrant(context, grant, { timeoutMs }, resolve))
   }
 }
 

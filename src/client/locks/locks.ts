@@ -23,18 +23,11 @@ import {
   refuseUndefined
 } from '../calls/arguments.ts'
 import type { HeldLock } from '../operations/locks/lock-manager.ts'
-import { LOCK_LOST, type LockSpec } from '../operations/locks/lock-renewal.ts'
+import { LOCK_LOST } from '../operations/locks/lock-renewal.ts'
 import { distinct } from '../operations/transactions/transaction-steps.ts'
 
 export const LOCK_TTL_MS_DEFAULT = 10_000
 export const LOCK_WAIT_MS_DEFAULT = 5_000
-
-interface CheckedLockOptions {
-  readonly signal: AbortSignal | undefined
-  readonly timeout: number | undefined
-  readonly request: Omit<LockSpec, 'key'>
-  readonly within: LockHandle | undefined
-}
 
 const CALL_OPTIONS = ['signal', 'timeout', 'within']
 const LOCK_OPTIONS = ['ttl', 'wait', 'shared', 'limit', 'owner'] as const
@@ -118,26 +111,22 @@ export class LockHandle implements Lock {
 
 shareClasses({ LockHandle })
 
-export function checkLockOptions(options: LockOptions = {}): CheckedLockOptions {
+export function checkLockOptions(options: LockOptions = {}) {
   checkNames(options, [...LOCK_OPTIONS, ...CALL_OPTIONS])
   refuseUndefined(options, ['limit'])
   const limit = checkInteger(options.limit, 'limit', 1, SEMAPHORE_LIMIT_MAX)
-  const { ttl, wait, shared = limit !== undefined, owner = '', within } = options
+  const { ttl, wait, shared = limit !== undefined, owner = '' } = options
   if (typeof shared !== 'boolean') throw invalid('shared must be true or false')
   if (!shared && limit !== undefined) throw invalid('a lock with a limit is shared; omit shared')
   const ttlMs = checkInteger(ttl, 'ttl', LOCK_TTL_MS_MIN, LOCK_TTL_MS_MAX) ?? LOCK_TTL_MS_DEFAULT
+  const [signal, timeout] = [checkSignal(options.signal), checkTimeout(options.timeout)]
+  const waitMs = checkWait(wait)
+  const request = { isInternal: false, shared, limit, ttlMs, waitMs, owner: checkOwner(owner) }
   return {
-    signal: checkSignal(options.signal),
-    timeout: checkTimeout(options.timeout),
-    request: {
-      isInternal: false,
-      shared,
-      limit,
-      ttlMs,
-      waitMs: checkWait(wait),
-      owner: checkOwner(owner)
-    },
-    within: 'within' in options ? checkWithin(options, within) : undefined
+    signal,
+    timeout,
+    request,
+    within: 'within' in options ? checkWithin(options) : undefined
   }
 }
 
@@ -156,7 +145,7 @@ function checkOwner(owner: unknown): string {
  * Validates the `within` option. An explicit `undefined` is rejected: ignoring it could make the
  * caller wait for a lock that it already holds.
  */
-function checkWithin(options: LockOptions, within: unknown): LockHandle {
+function checkWithin({ within, ...options }: LockOptions): LockHandle {
   if (!(within instanceof LockHandle))
     throw invalid('the option "within" must be a lock returned by kv.lock()')
   const other = LOCK_OPTIONS.find((name) => options[name] !== undefined)

@@ -4,12 +4,12 @@ import type { WatchedChange } from '../../base/protocol/reads/watch.ts'
 import type { ChangeBatch, ChangesOptions, KeyMetadata } from '../api/changes-api.ts'
 import { checkFlag, checkNames, checkSignal } from '../calls/arguments.ts'
 import type { ClientInternals } from '../calls/internals.ts'
-import { ChangeFeed, type FeedItem } from '../operations/changes/change-feed.ts'
+import { type ChangeFeed, type FeedItem, openFeed } from '../operations/changes/change-feed.ts'
 import { checkMoment } from '../operations/moments/moment-cursor.ts'
 import { NO_CURSOR } from '../operations/watches/initial-watcher.ts'
-import { decodeEvent, resolveTarget, WatchIterator } from './watch.ts'
+import { decodeEvent, resolveTarget, TARGET_OPTIONS, WatchIterator } from './watch.ts'
 
-const OPTIONS = ['key', 'prefix', 'start', 'end', 'from', 'until', 'initial', 'signal']
+const OPTIONS = [...TARGET_OPTIONS, 'from', 'until', 'initial', 'signal']
 
 export function iterateChanges<V, T extends V>(
   { context, namespace, timeoutMs, watches, checkOpen }: ClientInternals<V>,
@@ -44,7 +44,7 @@ export function iterateChanges<V, T extends V>(
       )
     )
   })
-  const open = (onReadable: () => void): ChangeFeed => new ChangeFeed(context, spec, onReadable)
+  const open = (onReadable: () => void): ChangeFeed => openFeed(context, spec, onReadable)
   return new WatchIterator(open, { decode, signal: checkSignal(signal), watches })
 }
 

@@ -22,12 +22,16 @@ import {
 import { type ReaderInternals, readerInternalsOf } from '../calls/internals.ts'
 import type { Namespace } from '../calls/namespace.ts'
 import { tracePromise } from '../calls/tracing.ts'
-import { ChangeFeed, type FeedItem } from '../operations/changes/change-feed.ts'
-import { InitialWatcher, type OpenWatchItem } from '../operations/watches/initial-watcher.ts'
-import { ChangeIterator, type MirroredKey } from './mirror-changes.ts'
-import { resolveTarget } from './watch.ts'
+import { type ChangeFeed, type FeedItem, openFeed } from '../operations/changes/change-feed.ts'
+import {
+  type InitialWatch,
+  type OpenWatchItem,
+  openInitialWatch
+} from '../operations/watches/initial-watcher.ts'
+import { PendingChanges } from './pending-changes.ts'
+import { resolveTarget, TARGET_OPTIONS, WatchIterator } from './watch.ts'
 
-const OPTIONS = ['key', 'prefix', 'start', 'end', 'maxBytes', 'consistent', 'timeout', 'signal']
+const OPTIONS = [...TARGET_OPTIONS, 'maxBytes', 'consistent', 'timeout', 'signal']
 const MAX_BYTES_DEFAULT = 64 * 1024 * 1024
 const LOAD_TIMEOUT_MS_DEFAULT = 30_000
 /** What a key counts towards `maxBytes` beside its name and value. */
@@ -48,7 +52,7 @@ export function mirror<V>(kv: ClientOrReader<V>, options: MirrorOptions): Promis
   )
 }
 
-class StoredKey<V> implements MirroredKey<V> {
+class StoredKey<V> {
   readonly bytes: number
   readonly #namespace: Namespace<V>
   readonly #key: Uint8Array
@@ -78,6 +82,8 @@ class StoredKey<V> implements MirroredKey<V> {
   }
 }
 
+type ChangeIterator<V> = WatchIterator<MirrorChanges<V>, MirrorChanges<V>>
+
 interface Contents<V> {
   readonly byName: Map<string, StoredKey<V>>
   bytes: number
@@ -90,9 +96,9 @@ class LiveMirror<V> implements Mirror<V> {
   readonly #maxBytes: number
   readonly #timeoutMs: number
   readonly #signal: AbortSignal | undefined
-  readonly #watcher: InitialWatcher | ChangeFeed
+  readonly #watcher: InitialWatch | ChangeFeed
   readonly #loaded = Promise.withResolvers<Mirror<V>>()
-  readonly #iterators = new Set<ChangeIterator<V>>()
+  readonly #iterators = new Map<PendingChanges<V>, ChangeIterator<V>>()
   #current: Contents<V> = { byName: new Map(), bytes: 0 }
   /** Replaces `#current` once it is complete. */
   #loading: Contents<V> | undefined
@@ -114,8 +120,8 @@ class LiveMirror<V> implements Mirror<V> {
     this.#timeoutMs = checkTimeout(timeout) ?? LOAD_TIMEOUT_MS_DEFAULT
     this.#signal = checkSignal(signal)
     const spec = { ...target, timeoutMs, initial: true, retriesStart: true, checksPermission: true }
-    const Source = checkFlag(consistent, 'consistent') ? ChangeFeed : InitialWatcher
-    this.#watcher = new Source(context, { ...spec, previous: false }, () => this.#applyAll())
+    const open = checkFlag(consistent, 'consistent') ? openFeed : openInitialWatch
+    this.#watcher = open(context, { ...spec, previous: false }, () => this.#applyAll())
   }
 
   load(): Promise<Mirror<V>> {
@@ -123,7 +129,7 @@ class LiveMirror<V> implements Mirror<V> {
     this.#signal?.addEventListener('abort', this.#onAbort, { once: true })
     this.#client.watches.add(this.#registration)
     this.#stopTimeout = this.#client.context.timers.after(this.#timeoutMs, () => {
-      const cause = this.#watcher.attempts.lastProblem?.message ?? 'use a longer timeout'
+      const cause = this.#watcher.lastProblem?.message ?? 'use a longer timeout'
       const message = `the mirror was not loaded within ${this.#timeoutMs} ms; ${cause}`
       this.#fail(errorOf(failure('timeout', message)))
     })
@@ -136,7 +142,7 @@ class LiveMirror<V> implements Mirror<V> {
   }
 
   get staleness(): number {
-    return this.#ended === undefined ? this.#watcher.attempts.staleness : Number.POSITIVE_INFINITY
+    return this.#ended === undefined ? this.#watcher.staleness : Number.POSITIVE_INFINITY
   }
 
   get<T extends V = V>(key: Key): T | undefined {
@@ -165,13 +171,15 @@ class LiveMirror<V> implements Mirror<V> {
 
   changes(): AsyncIterableIterator<MirrorChanges<V>> {
     if (this.#ended !== undefined) throw withCallers(this.#ended.reason)
-    const iterator: ChangeIterator<V> = new ChangeIterator(() => this.#iterators.delete(iterator))
-    this.#iterators.add(iterator)
+    const pending = new PendingChanges<V>()
+    const source = { take: () => pending.take(), close: () => this.#iterators.delete(pending) }
+    const iterator: ChangeIterator<V> = new WatchIterator(() => source, { decode: (it) => it })
+    this.#iterators.set(pending, iterator)
     return iterator
   }
 
   close(): void {
-    for (const iterator of this.#iterators) iterator.end(undefined)
+    for (const iterator of this.#iterators.values()) void iterator.return()
     this.#fail(errorOf(CLOSED))
   }
 
@@ -197,7 +205,7 @@ class LiveMirror<V> implements Mirror<V> {
     const watcher = this.#watcher
     for (let item = watcher.take(); item !== undefined; item = watcher.take()) this.#apply(item)
     if (watcher.failure !== undefined) this.#fail(errorOf(watcher.failure))
-    for (const iterator of this.#iterators) iterator.deliver()
+    for (const iterator of this.#iterators.values()) iterator.deliver()
   }
 
   #apply(item: OpenWatchItem | FeedItem): void {
@@ -242,7 +250,7 @@ class LiveMirror<V> implements Mirror<V> {
   }
 
   #report(name: string, before: StoredKey<V> | undefined, after?: StoredKey<V>): void {
-    for (const iterator of this.#iterators) iterator.add(name, before, after)
+    for (const pending of this.#iterators.keys()) pending.add(name, before, after)
   }
 
   #fail(reason: unknown): void {
@@ -255,6 +263,6 @@ class LiveMirror<V> implements Mirror<V> {
     this.#current = { byName: new Map(), bytes: 0 }
     this.#loading = undefined
     this.#loaded.reject(reason)
-    for (const iterator of this.#iterators) iterator.end(this.#ended)
+    for (const iterator of this.#iterators.values()) iterator.abort(reason)
   }
 }

@@ -1,53 +1,47 @@
 import { type Corrected, dateOfStamp } from '../../base/protocol/history/dates.ts'
 import { rejectionWith } from '../calls/callers.ts'
 import '../../base/platform/async-dispose.ts'
-import { errorOf, type Failure, invalid } from '../../base/protocol/errors.ts'
+import { errorOf, invalid } from '../../base/protocol/errors.ts'
 import { groupOfPartition } from '../../base/protocol/ids.ts'
 import { partitionOf } from '../../base/protocol/keys/partitioning.ts'
 import { keyAfter } from '../../base/protocol/reads/scan.ts'
 import type { WatchedChange, WatchedRecord } from '../../base/protocol/reads/watch.ts'
 import type { Bounds, Entry, Key } from '../api/key-api.ts'
 import type { KeyEvent, WatchEvent, WatchOptions } from '../api/watch-api.ts'
-import { checkNames, checkSignal, describeArgument, groupsOf } from '../calls/arguments.ts'
+import {
+  checkFlag,
+  checkNames,
+  checkSignal,
+  describeArgument,
+  groupsOf
+} from '../calls/arguments.ts'
 import type { ReaderInternals } from '../calls/internals.ts'
 import type { Namespace } from '../calls/namespace.ts'
 import { checkMoment } from '../operations/moments/moment-cursor.ts'
 import {
   type OpenWatch,
   type OpenWatchItem,
-  type OpenWatchSpec,
   openWatch
 } from '../operations/watches/initial-watcher.ts'
 import type { WatchSpec } from '../operations/watches/watcher.ts'
 
-const WATCH_OPTIONS = [
-  'key',
-  'prefix',
-  'start',
-  'end',
-  'from',
-  'since',
-  'previous',
-  'initial',
-  'signal'
-] as const
-
-export interface CheckedWatch
-  extends Pick<OpenWatchSpec, 'span' | 'groupsOf' | 'from' | 'since' | 'previous' | 'initial'> {
-  readonly signal: AbortSignal | undefined
-}
+export const TARGET_OPTIONS = ['key', 'prefix', 'start', 'end']
+const WATCH_OPTIONS = [...TARGET_OPTIONS, 'from', 'since', 'previous', 'initial', 'signal']
 
 const NO_VALUE = new Uint8Array(0)
 
 /** Resolves a pending `next`. */
 type Reader<T> = (result: IteratorResult<T, undefined> | Promise<never>) => void
 
+/** A source without `start` is running already. */
+type Source<Item> = Pick<OpenWatch<Item>, 'take' | 'close'> & Partial<OpenWatch<Item>>
+
 interface WatchIteratorOptions<Item, T> {
   /** An exception from this function ends the watch. */
   readonly decode: (item: Item) => T
-  readonly signal: AbortSignal | undefined
+  readonly signal?: AbortSignal | undefined
   /** The iterator is in this set until it ends. */
-  readonly watches: ReaderInternals<unknown>['watches']
+  readonly watches?: ReaderInternals<unknown>['watches']
 }
 
 const DONE = { done: true, value: undefined } as const
@@ -68,7 +62,7 @@ export function iterateWatch<V, T extends V>(
 export function checkWatch<V>(
   namespace: Namespace<V>,
   options: WatchOptions & { initial?: boolean | 'empty' }
-): CheckedWatch {
+) {
   checkNames(options, WATCH_OPTIONS)
   const { from, since, previous, initial, signal, ...target } = options
   if ('from' in options && typeof from !== 'string') {
@@ -76,8 +70,7 @@ export function checkWatch<V>(
   }
   if (initial !== undefined && typeof initial !== 'boolean' && initial !== 'empty')
     throw invalid(`initial must be true, false or "empty", not ${describeArgument(initial)}`)
-  if (previous !== undefined && typeof previous !== 'boolean')
-    throw invalid(`previous must be true or false, not ${describeArgument(previous)}`)
+  checkFlag(previous, 'previous')
   if (since !== undefined && (from !== undefined || initial))
     throw invalid('since cannot be combined with from or initial')
   const start = { from, since: checkMoment(since, 'since'), initial }
@@ -137,23 +130,23 @@ export function decodeEvent<V, T extends V>(
   return Object.assign(entryOf(record), { type: 'put' } as const, common)
 }
 
-/** The iterator of `kv.watch` and `kv.changes`. It starts at the first `next`. */
+/** The iterator of a watch, a feed or a mirror's changes. It starts at the first `next`. */
 export class WatchIterator<Item, T> implements AsyncIterableIterator<T, undefined, undefined> {
-  readonly #watcher: OpenWatch<Item>
+  readonly #watcher: Source<Item>
   readonly #options: WatchIteratorOptions<Item, T>
   readonly #readers: Reader<T>[] = []
   #state: 'new' | 'open' | 'over' = 'new'
   /** An error that occurred while no `next` was pending. The following `next` rejects with it. */
   #pendingError: { readonly reason: unknown } | undefined
-  readonly #onAbort = (): void => this.#abort(this.#options.signal?.reason)
+  readonly #onAbort = (): void => this.abort(this.#options.signal?.reason)
 
   constructor(
-    open: (onReadable: () => void) => OpenWatch<Item>,
+    open: (onReadable: () => void) => Source<Item>,
     options: WatchIteratorOptions<Item, T>
   ) {
     this.#options = options
-    this.#watcher = open(() => this.#deliver())
-    options.watches.add(this)
+    this.#watcher = open(() => this.deliver())
+    options.watches?.add(this)
   }
 
   [Symbol.asyncIterator](): this {
@@ -162,7 +155,7 @@ export class WatchIterator<Item, T> implements AsyncIterableIterator<T, undefine
 
   next(): Promise<IteratorResult<T, undefined>> {
     const { signal } = this.#options
-    if (this.#state !== 'over' && signal?.aborted) this.#abort(signal.reason)
+    if (this.#state !== 'over' && signal?.aborted) this.abort(signal.reason)
     if (this.#state === 'over') {
       const pendingError = this.#pendingError
       this.#pendingError = undefined
@@ -173,9 +166,9 @@ export class WatchIterator<Item, T> implements AsyncIterableIterator<T, undefine
       if (this.#state === 'new') {
         this.#state = 'open'
         signal?.addEventListener('abort', this.#onAbort, { once: true })
-        this.#watcher.start()
+        this.#watcher.start?.()
       }
-      this.#deliver()
+      this.deliver()
     })
   }
 
@@ -188,23 +181,19 @@ export class WatchIterator<Item, T> implements AsyncIterableIterator<T, undefine
     return this.return().then(() => {})
   }
 
-  fail(failed: Failure): void {
-    this.#abort(errorOf(failed))
-  }
-
-  #abort(reason: unknown): void {
+  abort(reason: unknown): void {
     if (this.#state !== 'over' && this.#readers.length === 0) this.#pendingError = { reason }
     this.#end((reader) => reader(rejectionWith(reason)))
   }
 
-  #deliver(): void {
+  deliver(): void {
     while (this.#state === 'open') {
       const [reader] = this.#readers
       if (reader === undefined) return
       const item = this.#watcher.take()
       if (item === undefined) {
         const { failure, isComplete } = this.#watcher
-        if (failure !== undefined) this.fail(failure)
+        if (failure !== undefined) this.abort(errorOf(failure))
         else if (isComplete) this.#end((other) => other(DONE))
         return
       }
@@ -223,7 +212,7 @@ export class WatchIterator<Item, T> implements AsyncIterableIterator<T, undefine
     this.#state = 'over'
     this.#watcher.close()
     this.#options.signal?.removeEventListener('abort', this.#onAbort)
-    this.#options.watches.delete(this)
+    this.#options.watches?.delete(this)
     for (const reader of this.#readers.splice(0)) settle(reader)
   }
 }

@@ -1,7 +1,7 @@
 import type { Cancel } from '../../base/platform/clock.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { isDataOperation } from '../../base/protocol/keys/operation.ts'
-import { ChangeFeed } from '../../client/operations/changes/change-feed.ts'
+import { openFeed } from '../../client/operations/changes/change-feed.ts'
 import { writeFenced } from '../../client/operations/transactions/fenced-write.ts'
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
 import { openWatch } from '../../client/operations/watches/initial-watcher.ts'
@@ -45,7 +45,7 @@ export function createBackend(server: NodeServer): NodeBackend {
     },
     changes: (request, onChanges) => {
       const spec = { ...request, details: true, preferredNode: server.localTransport.self }
-      return new ChangeFeed(context, spec, onChanges)
+      return openFeed(context, spec, onChanges)
     },
     writeFenced: (change, call, done) => writeFenced(context, change, call, done),
     onStopping: () => locks.end(STOPPING, () => {}),

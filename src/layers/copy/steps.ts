@@ -5,9 +5,10 @@ import { partitionOf } from '../../base/protocol/keys/partitioning.ts'
 import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { WatchedChange } from '../../base/protocol/reads/watch.ts'
 import {
-  ChangeFeed,
+  type ChangeFeed,
   type FeedItem,
-  type FeedSpec
+  type FeedSpec,
+  openFeed
 } from '../../client/operations/changes/change-feed.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { isCopied } from '../moments/record-kinds.ts'
@@ -47,7 +48,7 @@ export async function* stepsOf(source: Endpoint, query: StepQuery): AsyncGenerat
   let lastChange: Step['lastChange']
   let wake = (): void => {}
   const onEvent = (): void => wake()
-  const feed = new ChangeFeed(context, specOf(source, query), onEvent)
+  const feed = openFeed(context, specOf(source, query), onEvent)
   signal.addEventListener('abort', onEvent)
   try {
     feed.start()
@@ -81,8 +82,8 @@ export async function* stepsOf(source: Endpoint, query: StepQuery): AsyncGenerat
 }
 
 /** If the source refuses a feed that it has served, a new attempt finds the cause. */
-const failureOf = ({ attempts }: ChangeFeed, failed: Failure): Failure =>
-  attempts.hasStarted && failed.code === 'invalid_argument' ? LOST_POSITION : failed
+const failureOf = ({ hasStarted }: ChangeFeed, failed: Failure): Failure =>
+  hasStarted && failed.code === 'invalid_argument' ? LOST_POSITION : failed
 
 function placeOf({ map }: Endpoint, { changes, stamp }: FeedItem): Step['lastChange'] {
   const last = changes.at(-1)

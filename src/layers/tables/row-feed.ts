@@ -8,13 +8,17 @@ import type { CallOptions, Range } from '../../client/api/key-api.ts'
 import { type ClientInternals, internalsOf } from '../../client/calls/internals.ts'
 import { runOperation, toPromise } from '../../client/calls/promises.ts'
 import { clusterMapOf, partitionCount } from '../../client/keys/scan.ts'
-import { ChangeFeed } from '../../client/operations/changes/change-feed.ts'
+import { type ChangeFeed, openFeed } from '../../client/operations/changes/change-feed.ts'
 import { fetchRange } from '../../client/operations/moments/history-range.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
-import { InitialWatcher } from '../../client/operations/watches/initial-watcher.ts'
+import {
+  type InitialWatch,
+  openInitialWatch
+} from '../../client/operations/watches/initial-watcher.ts'
 import { sharedOf } from '../../client/operations/watches/watch-context.ts'
 import { type PollSender, withBriefHold } from '../../client/operations/watches/watch-polls.ts'
 import type { Positions } from '../../client/operations/watches/watch-positions.ts'
+import { Watcher } from '../../client/operations/watches/watcher.ts'
 import { groupOf } from '../../client/routing/calls/transaction-plan.ts'
 import { resolveTarget } from '../../client/watches/watch.ts'
 import type { StoredRow } from './executor.ts'
@@ -63,7 +67,7 @@ export interface Subscriber {
 
 interface FollowedRange {
   readonly span: KeySpan
-  readonly source: InitialWatcher | ChangeFeed
+  readonly source: InitialWatch | ChangeFeed
   readonly progress: Map<GroupId, Progress>
   isStarted: boolean
   /** What remains of one batch of a change feed, until all ranges have reached its stamps. */
@@ -117,14 +121,14 @@ export class RowFeed {
   }
 
   get staleness(): number {
-    return Math.max(0, ...this.#ranges.map(({ source }) => source.attempts.staleness))
+    return Math.max(0, ...this.#ranges.map(({ source }) => source.staleness))
   }
 
   subscribe(subscriber: Subscriber): void {
     if (this.#subscribers.add(subscriber).size > 1) return
     this.#client.watches.add(this.#registration)
     // A source that fails at once closes the others.
-    for (const { source } of this.#ranges) if (!source.attempts.isClosed) source.start()
+    for (const { source } of this.#ranges) if (!source.isClosed) source.start()
     if (this.isStarted) this.#onStarted()
   }
 
@@ -198,7 +202,7 @@ export class RowFeed {
     }
     const common = { timeoutMs, initial: 'empty', previous: false, checksPermission: true } as const
     const spec = { ...resolveTarget(namespace, keys), ...common, sendPoll }
-    const source = new (this.isConsistent ? ChangeFeed : InitialWatcher)(context, spec, onReadable)
+    const source = (this.isConsistent ? openFeed : openInitialWatch)(context, spec, onReadable)
     const { span } = spec
     const range: FollowedRange = { span, source, progress: new Map(), isStarted: false, held: [] }
     return range
@@ -319,9 +323,7 @@ export class RowFeed {
 
   /** Asks every source, because that also makes it advance to `stamp`. */
   #hasTaken(stamp: Stamp): boolean {
-    return this.#ranges
-      .map(({ source }) => source instanceof ChangeFeed && source.reaches(stamp))
-      .every(Boolean)
+    return this.#ranges.map(({ source }) => source.reaches(stamp)).every(Boolean)
   }
 
   #reaches(stamp: Stamp): boolean {
@@ -346,6 +348,6 @@ export class RowFeed {
 }
 
 const watcherOf = ({ source }: FollowedRange) =>
-  source instanceof InitialWatcher ? source.attempts.current?.reader : undefined
+  source.current?.reader instanceof Watcher ? source.current.reader : undefined
 
 const overlap = (a: KeySpan, b: KeySpan): boolean => isWithin(a.start, b) || isWithin(b.start, a)

@@ -2,7 +2,11 @@ import { expect, test } from 'vitest'
 import type { WatchedChange } from '../../../src/base/protocol/reads/watch.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
-import { ChangeFeed, type FeedSpec } from '../../../src/client/operations/changes/change-feed.ts'
+import {
+  type ChangeFeed,
+  type FeedSpec,
+  openFeed
+} from '../../../src/client/operations/changes/change-feed.ts'
 import type { PollSender } from '../../../src/client/operations/watches/watch-polls.ts'
 import { resolveTarget } from '../../../src/client/watches/watch.ts'
 import { keyIn } from '../../support/simulation/program.ts'
@@ -12,11 +16,11 @@ const BUFFER_BYTES = 32 * 1024
 const VALUE = 'x'.repeat(2_000)
 
 /** Starts a feed that is read only by `read`, and records the size of its buffer. */
-async function openFeed(kv: KeyMesh, options: Partial<FeedSpec> = {}) {
+async function startFeed(kv: KeyMesh, options: Partial<FeedSpec> = {}) {
   const { context, namespace, timeoutMs } = internalsOf(kv, 'the test')
   const spec = { ...resolveTarget(namespace, {}), timeoutMs, bufferBytes: BUFFER_BYTES, ...options }
   const sizes: number[] = []
-  const feed: ChangeFeed = new ChangeFeed(context, spec, () => sizes.push(feed.bufferedBytes))
+  const feed: ChangeFeed = openFeed(context, spec, () => sizes.push(feed.bufferedBytes))
   feed.start()
   await kv.runtime.sleep(200)
   const read = async (count: number): Promise<WatchedChange[]> => {
@@ -49,7 +53,7 @@ function blockedWhile({ runtime }: KeyMesh, isBlocked: () => boolean): PollSende
 test('a load begins only when no change can commit below its start', () =>
   withHistory('start', async ({ clients: [kv], runtime }) => {
     let isBlocked = true
-    const { feed } = await openFeed(kv, {
+    const { feed } = await startFeed(kv, {
       initial: true,
       sendPoll: blockedWhile(kv, () => isBlocked)
     })
@@ -62,7 +66,7 @@ test('a load begins only when no change can commit below its start', () =>
 
 test('a feed stops polling for a consumer that does not read', () =>
   withHistory('slow', async ({ clients: [kv] }) => {
-    const { sizes, read } = await openFeed(kv)
+    const { sizes, read } = await startFeed(kv)
     for (let i = 0; i < 200; i++) await kv.put(`k${i}`, VALUE)
     await read(200)
     expect(Math.max(...sizes)).toBeLessThan(4 * BUFFER_BYTES)
@@ -81,7 +85,7 @@ test('a feed that is behind does not pause between its polls', () =>
     }
     const counting = { ...context, timers: { ...context.timers, after } }
     const spec = { ...resolveTarget(namespace, {}), timeoutMs, from, bufferBytes: BUFFER_BYTES }
-    const feed: ChangeFeed = new ChangeFeed(counting, spec, () => {
+    const feed: ChangeFeed = openFeed(counting, spec, () => {
       for (let item = feed.take(); item; item = feed.take()) count += item.changes.length
     })
     feed.start()
@@ -93,7 +97,7 @@ test('a busy partition that does not close overflows no buffer, and loses nothin
   withHistory('overflow', async ({ clients: [kv], runtime }) => {
     let isBlocked = false
     const sendPoll = blockedWhile(kv, () => isBlocked)
-    const { feed, sizes, read } = await openFeed(kv, { sendPoll })
+    const { feed, sizes, read } = await startFeed(kv, { sendPoll })
     feed.take()
     isBlocked = true
     for (let i = 0; i < 280; i++) await kv.put(keyIn(i % 10 === 0 ? 1 : 0, `k${i}-`), VALUE)
@@ -108,7 +112,7 @@ test('a transaction above all limits is one batch, and small ones share a batch'
   withHistory('sizes', async ({ clients: [kv], runtime }) => {
     const feed = kv.changes()
     await feed.next()
-    const { read } = await openFeed(kv)
+    const { read } = await startFeed(kv)
     for (const [n, length] of [300, 100, 100, 100].entries())
       await kv.batch(Array.from({ length }, (_, i) => ({ put: `${n}/${i}`, value: n || VALUE })))
     await runtime.sleep(200)

@@ -138,6 +138,11 @@ export class ChangeMerger {
     this.#scheduleRound()
   }
 
+  reaches(stamp: Stamp): boolean {
+    this.closeUpTo(stamp)
+    return this.stamp >= stamp
+  }
+
   /** Moves `stamp` past the changes of other keys, before they are trimmed. */
   refresh(): void {
     for (const { latest } of this.#partitions) this.closeUpTo(latest)

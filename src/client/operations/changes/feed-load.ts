@@ -1,22 +1,21 @@
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { HistoryRange } from '../../../base/protocol/history/range.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { fetchRange } from '../moments/history-range.ts'
 import { nameOfKey } from '../transactions/transaction-steps.ts'
-import { type Items, type LoadHost, until } from '../watches/attempts.ts'
 import {
   type LoadSpec,
   RangeLoader,
   ROUND_BYTES,
   type UnreadKeys
 } from '../watches/range-loader.ts'
+import { type Items, type ResumingWatch, until } from '../watches/resuming-watch.ts'
 import type { WatchContext } from '../watches/watch-context.ts'
 import { BATCH_BYTES_MAX, BATCH_CHANGES_MAX, sizeOf } from './change-buffer.ts'
 import type { ChangeMerger } from './change-merger.ts'
-
-type FeedLoadSpec = LoadSpec & { readonly map: ClusterMap }
 
 /** Keys that have been scanned, but not delivered. */
 interface Chunk {
@@ -36,73 +35,58 @@ interface Chunk {
  * Changes of keys that have not been scanned are dropped, because a later scan includes them. None
  * may therefore be taken while a page is in flight.
  */
-export class FeedLoad {
-  bufferedBytes = 0
-  readonly #context: WatchContext
-  readonly #spec: FeedLoadSpec
-  readonly #merger: ChangeMerger
-  readonly #host: LoadHost
-  readonly #loader: RangeLoader
-
-  constructor(context: WatchContext, spec: FeedLoadSpec, merger: ChangeMerger, host: LoadHost) {
-    this.#context = context
-    this.#spec = spec
-    this.#merger = merger
-    this.#host = host
-    this.#loader = new RangeLoader(context, spec, host)
-  }
-
-  *batches(): Items<WatchedChange[]> {
-    while (this.#loader.unread.size > 0) {
-      const start = new Map(this.#loader.unread)
-      const chunk: Chunk = { start, entries: new Map(), groups: new Set(), end: Infinity }
-      while (this.#loader.unread.size > 0 && this.bufferedBytes < ROUND_BYTES)
-        yield* this.#host.wait(this.#scan(chunk))
-      const takeNews = () => this.#takeNews(chunk)
-      yield* this.#host.wait(this.#readEnd(chunk), takeNews)
-      yield* until(() => this.#merger.stamp >= chunk.end, takeNews)
-      while (chunk.entries.size > 0) yield takeBatch(chunk.entries)
-      this.bufferedBytes = 0
-    }
-  }
-
-  #scan(chunk: Chunk): Coroutine {
-    return this.#loader.scan((group, entries) => {
+export function* loadFeed(
+  context: WatchContext,
+  spec: LoadSpec & { readonly map: ClusterMap },
+  merger: ChangeMerger,
+  feed: ResumingWatch
+): Items<WatchedChange[]> {
+  const loader = new RangeLoader(context, spec, feed)
+  while (loader.unread.size > 0) {
+    const start = new Map(loader.unread)
+    const chunk: Chunk = { start, entries: new Map(), groups: new Set(), end: Infinity }
+    const onPage = (group: GroupId, entries: readonly WatchedChange[]): void => {
       chunk.groups.add(group)
       for (const entry of entries) {
         chunk.entries.set(nameOfKey(entry.key), entry)
-        this.bufferedBytes += sizeOf(entry)
+        feed.loadedBytes += sizeOf(entry)
       }
-    })
-  }
-
-  *#readEnd(chunk: Chunk): Coroutine {
-    const query = { ...this.#spec, groups: [...chunk.groups] }
-    const { range } = yield* this.#loader.retry(() => fetchRange(this.#context, query))
-    chunk.end = range.now
-    this.#merger.closeUpTo(range.now)
-  }
-
-  /** Applies the feed to the chunk, up to its end. Returns the changes of earlier chunks. */
-  #takeNews(chunk: Chunk): WatchedChange[] | undefined {
-    while (this.#merger.stamp < chunk.end) {
-      const taken = this.#merger.take()
-      if (taken.length === 0) break
-      const news = taken.filter((change) => !this.#absorb(chunk, change))
-      if (news.length > 0) return news
     }
-    return undefined
+    while (loader.unread.size > 0 && feed.loadedBytes < ROUND_BYTES)
+      yield* feed.wait(loader.scan(onPage))
+    const readRange = () => fetchRange(context, { ...spec, groups: [...chunk.groups] })
+    const takeNews = () => newsOf(merger, loader, chunk)
+    yield* feed.wait(endChunk(chunk, merger, loader.retry(readRange)), takeNews)
+    yield* until(() => merger.stamp >= chunk.end, takeNews)
+    while (chunk.entries.size > 0) yield takeBatch(chunk.entries)
+    feed.loadedBytes = 0
   }
+}
 
-  /** False if the key belongs to an earlier chunk, so that the consumer needs the change. */
-  #absorb({ start, entries }: Chunk, change: WatchedChange): boolean {
-    if (!this.#loader.isUnread(change.key, start)) return false
-    if (this.#loader.isUnread(change.key)) return true
-    const { previous: _previous, previousLost: _lost, stamp: _stamp, ...entry } = change
-    if (entry.value === undefined) entries.delete(nameOfKey(entry.key))
-    else entries.set(nameOfKey(entry.key), entry)
-    return true
+/** Sets the end at once, because a busy feed has news for ever until then. */
+function* endChunk(chunk: Chunk, merger: ChangeMerger, read: Coroutine<{ range: HistoryRange }>) {
+  chunk.end = (yield* read).range.now
+  merger.closeUpTo(chunk.end)
+}
+
+/** Applies the feed to the chunk, up to its end. Returns the next changes of earlier chunks. */
+function newsOf(merger: ChangeMerger, loader: RangeLoader, { start, entries, end }: Chunk) {
+  const news: WatchedChange[] = []
+  while (news.length === 0 && merger.stamp < end) {
+    const taken = merger.take()
+    if (taken.length === 0) break
+    for (const change of taken) {
+      if (!loader.isUnread(change.key, start)) news.push(change)
+      else if (!loader.isUnread(change.key)) applyChange(entries, change)
+    }
   }
+  return news.length > 0 ? news : undefined
+}
+
+function applyChange(entries: Chunk['entries'], change: WatchedChange): void {
+  const { previous: _previous, previousLost: _lost, stamp: _stamp, ...entry } = change
+  if (entry.value === undefined) entries.delete(nameOfKey(entry.key))
+  else entries.set(nameOfKey(entry.key), entry)
 }
 
 function takeBatch(entries: Chunk['entries']): WatchedChange[] {

@@ -1,8 +1,8 @@
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import { knownMap } from '../first-map.ts'
-import { type Attempt, Attempts, type Items, type RestartSpec } from './attempts.ts'
 import type { LoadSpec } from './range-loader.ts'
+import { type Attempt, type Items, type RestartSpec, ResumingWatch } from './resuming-watch.ts'
 import type { WatchContext } from './watch-context.ts'
 import { foreignTagOf } from './watch-cursor.ts'
 import { loadWatch } from './watch-load.ts'
@@ -21,6 +21,8 @@ export type OpenWatchItem =
   | { readonly type: 'reset'; readonly cursor: string }
   | { readonly type: 'synced'; readonly cursor: string }
 
+export type InitialWatch = ResumingWatch<OpenWatchItem, Watcher>
+
 export interface OpenWatch<Item = OpenWatchItem>
   extends Pick<Watcher, 'start' | 'failure' | 'close'> {
   /** True once `take` has returned the last item. Only a feed with `until` has a last item. */
@@ -33,88 +35,72 @@ export function openWatch(
   spec: OpenWatchSpec,
   onReadable: () => void
 ): OpenWatch {
-  return new (spec.initial ? InitialWatcher : Watcher)(context, spec, onReadable)
+  return spec.initial
+    ? openInitialWatch(context, spec, onReadable)
+    : new Watcher(context, spec, onReadable)
 }
 
 /** A watch that begins with the current keys, and loads them again if it has lost its position. */
-export class InitialWatcher implements OpenWatch {
-  readonly attempts: Attempts<OpenWatchItem, Watcher>
-  readonly #context: WatchContext
-  readonly #spec: OpenWatchSpec
-
-  /** `onReadable` signals that an item or a failure may be available. */
-  constructor(context: WatchContext, spec: OpenWatchSpec, onReadable: () => void) {
-    this.#context = context
-    this.#spec = spec
-    const source = { open: () => this.#open(), progress: () => this.#progress(), onReadable }
-    this.attempts = new Attempts(context, spec, source)
+export function openInitialWatch(
+  context: WatchContext,
+  spec: OpenWatchSpec,
+  onReadable: () => void
+): InitialWatch {
+  const open = () => openAttempt(context, spec, watch)
+  // For the times in which no watcher reports its own progress.
+  const progress = (): OpenWatchItem => {
+    watch.scheduleProgress()
+    return { type: 'progress', cursor: NO_CURSOR, staleness: watch.staleness }
   }
+  const watch: InitialWatch = new ResumingWatch(context, spec, { open, progress, onReadable })
+  return watch
+}
 
-  /** Undefined until `take` has returned all items. */
-  get failure(): Failure | undefined {
-    return this.attempts.failure
+function* openAttempt(
+  context: WatchContext,
+  spec: OpenWatchSpec,
+  watch: InitialWatch
+): Coroutine<Attempt<OpenWatchItem, Watcher> | Failure> {
+  const { from = NO_CURSOR, timeoutMs, initial, sendPoll: inner = sendOnce } = spec
+  // Only the first attempt resumes from the cursor.
+  watch.mustLoad = from === NO_CURSOR || watch.lastProblem !== undefined
+  if (!watch.mustLoad) {
+    const known = yield* knownMap(context, timeoutMs)
+    if (!known.ok) return known.failure
+    // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
+    const scope = { clusterId: known.map.clusterId, partitions: known.map.settings.partitions }
+    watch.mustLoad = foreignTagOf(from, scope) !== undefined
   }
-
-  start(): void {
-    this.attempts.start()
-  }
-
-  /** The changes of one command are available together, so a reader that takes all splits none. */
-  take(): OpenWatchItem | undefined {
-    return this.attempts.take()
-  }
-
-  close(): void {
-    this.attempts.close()
-  }
-
-  *#open(): Coroutine<Attempt<OpenWatchItem, Watcher> | Failure> {
-    const { attempts } = this
-    const { from = NO_CURSOR, timeoutMs } = this.#spec
-    // Only the first attempt resumes from the cursor.
-    attempts.mustLoad = from === NO_CURSOR || attempts.lastProblem !== undefined
-    if (!attempts.mustLoad) {
-      const known = yield* knownMap(this.#context, timeoutMs)
-      if (!known.ok) return known.failure
-      // After a restore or a recovery, a stored cursor is one of the cluster that was lost.
-      const scope = { clusterId: known.map.clusterId, partitions: known.map.settings.partitions }
-      attempts.mustLoad = foreignTagOf(from, scope) !== undefined
-    }
-    const own = { from: attempts.mustLoad ? undefined : from, sendPoll: this.#sendPoll }
-    const watcher = new Watcher(this.#context, { ...this.#spec, ...own }, attempts.notify)
-    return { reader: watcher, items: this.#items(watcher) }
-  }
-
-  *#items(watcher: Watcher): Items<OpenWatchItem> {
-    let first: OpenWatchItem | undefined = watcher.take()
-    for (; first === undefined; first = watcher.take()) yield
-    if (this.attempts.mustLoad) {
-      this.attempts.scheduleProgress()
-      yield { type: 'reset', cursor: NO_CURSOR }
-      if (this.#spec.initial !== 'empty')
-        for (const change of loadWatch(this.#context, this.#spec, watcher, this.attempts))
-          yield change && { type: 'change', change, cursor: NO_CURSOR }
-      first = { type: 'synced', cursor: watcher.cursor }
-    }
-    this.attempts.follow()
-    yield first
-    for (;;) yield watcher.take()
-  }
-
-  /** For the times in which no watcher reports its own progress. */
-  #progress(): OpenWatchItem {
-    this.attempts.scheduleProgress()
-    return { type: 'progress', cursor: NO_CURSOR, staleness: this.attempts.staleness }
-  }
-
-  /** A load waits for positions, which advance without any change that the watcher would signal. */
-  readonly #sendPoll: PollSender = (poll, send, done) => {
-    const { sendPoll = sendOnce, initial } = this.#spec
-    const willLoad = initial !== 'empty' && this.attempts.mustLoad
-    if (!willLoad || poll.bytesMax === 0) return sendPoll(poll, send, done)
-    return sendPoll({ ...poll, ...URGENT }, send, (outcome) => {
+  // A load waits for positions, which advance without any change that the watcher would signal.
+  const sendPoll: PollSender = (poll, send, done) => {
+    if (initial === 'empty' || !watch.mustLoad || poll.bytesMax === 0)
+      return inner(poll, send, done)
+    return inner({ ...poll, ...URGENT }, send, (outcome) => {
       done(outcome)
-      if (this.attempts.mustLoad) this.attempts.notify()
+      if (watch.mustLoad) watch.notify()
     })
   }
+  const own = { ...spec, from: watch.mustLoad ? undefined : from, sendPoll }
+  const watcher = new Watcher(context, own, watch.notify)
+  return { reader: watcher, items: itemsOf(context, spec, watcher, watch) }
+}
+
+function* itemsOf(
+  context: WatchContext,
+  spec: OpenWatchSpec,
+  watcher: Watcher,
+  watch: InitialWatch
+): Items<OpenWatchItem> {
+  let first: OpenWatchItem | undefined = watcher.take()
+  for (; first === undefined; first = watcher.take()) yield
+  if (watch.mustLoad) {
+    watch.scheduleProgress()
+    yield { type: 'reset', cursor: NO_CURSOR }
+    for (const change of spec.initial === 'empty' ? [] : loadWatch(context, spec, watcher, watch))
+      yield change && { type: 'change', change, cursor: NO_CURSOR }
+    first = { type: 'synced', cursor: watcher.cursor }
+  }
+  watch.follow()
+  yield first
+  for (;;) yield watcher.take()
 }

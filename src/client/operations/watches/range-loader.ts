@@ -16,7 +16,7 @@ import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import type { CallOf, CallOutcome, CallResults, OnOutcome } from '../../routing/calls/types.ts'
 import { pagesOfGroups } from '../../routing/merged-scans.ts'
 import { entriesFor, fetchPage, MERGED_LIMIT_MAX } from '../scans/scan.ts'
-import type { LoadHost } from './attempts.ts'
+import type { ResumingWatch } from './resuming-watch.ts'
 import type { WatchContext } from './watch-context.ts'
 import { type Sender, sendOnce } from './watch-polls.ts'
 import type { WatchSpec } from './watcher.ts'
@@ -47,16 +47,16 @@ type OnPage = (group: GroupId, entries: readonly WatchedChange[]) => void
 export class RangeLoader {
   readonly #context: WatchContext
   readonly #spec: LoadSpec
-  readonly #host: LoadHost
+  readonly #watch: ResumingWatch
   readonly #partitions: number
   readonly #unread = new Map<GroupId, Uint8Array>()
   #timeoutMs: number
   #isFirstRound = true
 
-  constructor(context: WatchContext, spec: LoadSpec, host: LoadHost) {
+  constructor(context: WatchContext, spec: LoadSpec, watch: ResumingWatch) {
     this.#context = context
     this.#spec = spec
-    this.#host = host
+    this.#watch = watch
     this.#timeoutMs = spec.timeoutMs
     this.#partitions = context.view?.map.settings.partitions ?? 1
     for (const group of spec.groupsOf(this.#partitions)) this.#unread.set(group, spec.span.start)
@@ -77,7 +77,7 @@ export class RangeLoader {
     const round = merged.length > 0 ? merged : this.#groupRequests()
     this.#isFirstRound = false
     const fetch = (operation: PageRequest) => this.#fetch(operation, onPage)
-    yield* inParallel(round, Infinity, fetch, this.#host.notify)
+    yield* inParallel(round, Infinity, fetch, this.#watch.notify)
   }
 
   /** Repeats another read of the load until it succeeds. */
@@ -141,7 +141,7 @@ export class RangeLoader {
   }
 
   #pauseAfter(failed: Failure): Coroutine {
-    this.#host.onLoadFailure(failed)
+    this.#watch.onLoadFailure(failed)
     return sleep(this.#context.timers, RETRY_MS)
   }
 }

@@ -1,8 +1,8 @@
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { nameOfKey } from '../transactions/transaction-steps.ts'
-import { type Items, type LoadHost, until } from './attempts.ts'
 import { type LoadSpec, RangeLoader } from './range-loader.ts'
+import { type Items, type ResumingWatch, until } from './resuming-watch.ts'
 import { readPositions, type WatchContext } from './watch-context.ts'
 import type { Watcher } from './watcher.ts'
 
@@ -23,9 +23,9 @@ export function* loadWatch(
   context: WatchContext,
   spec: LoadSpec,
   watcher: Watcher,
-  host: LoadHost
+  watch: ResumingWatch
 ): Items<WatchedChange> {
-  const loader = new RangeLoader(context, spec, host)
+  const loader = new RangeLoader(context, spec, watch)
   // The revisions that the scan has shown since the watch last caught up. Any of them may be ahead,
   // because a transaction gets its revision when it prepares, and its position only later.
   const ahead = new Map<string, number>()
@@ -52,9 +52,9 @@ export function* loadWatch(
   do {
     while (loader.unread.size > 0 && aheadBytes < AHEAD_BYTES_MAX) {
       yield* until(() => true, takeNews)
-      yield* host.wait(loader.scan(onPage), () => entries.pop())
+      yield* watch.wait(loader.scan(onPage), () => entries.pop())
     }
-    const ends = yield* host.wait(loader.retry(readEnds), takeNews)
+    const ends = yield* watch.wait(loader.retry(readEnds), takeNews)
     yield* until(() => hasReached(watcher, ends.byGroup), takeNews)
     ahead.clear()
     aheadBytes = 0

@@ -1,4 +1,4 @@
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { unlessMalformed } from '../../../base/protocol/bytes.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Reply, Request } from '../../../base/protocol/links/request.ts'
 import {
@@ -61,10 +61,7 @@ export class ScanBatches {
   onReply(node: NodeId, reply: Reply): void {
     const requests = this.#sent.get(node)
     const pages = requests?.get(reply.id)
-    if (pages === undefined) {
-      this.#deps.onReply(node, reply)
-      return
-    }
+    if (pages === undefined) return this.#deps.onReply(node, reply)
     requests?.delete(reply.id)
     const parts = splitReply(reply, pages.length)
     for (const [i, page] of pages.entries()) {
@@ -113,13 +110,8 @@ export class ScanBatches {
     const first = { ...(requests[0] as Request), id: this.#deps.newRequestId() }
     const request: Request =
       pages.length === 1 ? first : { ...first, kind: 'scans', body: PAGE_REQUESTS.encode(requests) }
-    if (
-      !this.#deps.send(
-        request,
-        pages.map(({ sent }) => sent)
-      )
-    )
-      return
+    const carried = pages.map(({ sent }) => sent)
+    if (!this.#deps.send(request, carried)) return
     for (const page of pages) page.requestId = request.id
     this.#sent.set(node, (this.#sent.get(node) ?? new Map()).set(request.id, pages))
   }
@@ -145,10 +137,5 @@ function batchOf(
  */
 function splitReply(reply: Reply, length: number): readonly PageReply[] {
   if (length === 1 || reply.outcome !== 'ok') return Array.from({ length }, () => reply)
-  try {
-    return decodePageReplies(reply.body, length)
-  } catch (error) {
-    if (error instanceof Malformed) return []
-    throw error
-  }
+  return unlessMalformed(() => decodePageReplies(reply.body, length)) ?? []
 }

@@ -3,7 +3,11 @@ import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import type { Stamp } from '../../../../src/base/protocol/history/stamp.ts'
 import { spanOfPrefix } from '../../../../src/base/protocol/reads/scan.ts'
 import type { WatchedChange } from '../../../../src/base/protocol/reads/watch.ts'
-import { ChangeFeed, type FeedItem } from '../../../../src/client/operations/changes/change-feed.ts'
+import {
+  type ChangeFeed,
+  type FeedItem,
+  openFeed
+} from '../../../../src/client/operations/changes/change-feed.ts'
 import { allGroups } from '../../../../src/client/operations/moments/call-all.ts'
 import { formatMomentCursor } from '../../../../src/client/operations/moments/moment-cursor.ts'
 import { pick } from '../../../../src/testing/simulation/draws.ts'
@@ -84,7 +88,7 @@ export class CheckedFeed {
       ...(preferredNode !== undefined && { preferredNode })
     }
     const isCovered = this.#reference.trackCoverage(() => this.#last ?? 0)
-    this.#open = { feed: new ChangeFeed(context, spec, () => {}), host, isCovered }
+    this.#open = { feed: openFeed(context, spec, () => {}), host, isCovered }
     this.#open.feed.start()
   }
 

@@ -1,6 +1,7 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { type Coroutine, Task } from '../../../base/platform/coroutine.ts'
 import { CODES, type Failure } from '../../../base/protocol/errors.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import { type BackOffPolicy, backOff } from '../../routing/calls/retry.ts'
 import type { WatchContext } from './watch-context.ts'
 import { PROGRESS_MS, type Watcher } from './watcher.ts'
@@ -22,7 +23,10 @@ export interface RestartSpec {
 export type Items<Item, Result = void> = Generator<Item | undefined, Result, undefined>
 
 /** Polls for changes. Its failure ends the attempt. */
-type ChangeReader = Pick<Watcher, 'start' | 'close' | 'failure' | 'staleness'>
+interface ChangeReader
+  extends Pick<Watcher, 'start' | 'close' | 'failure' | 'staleness' | 'bufferedBytes'> {
+  reaches?(stamp: Stamp): boolean
+}
 
 export interface Attempt<Item, Reader> {
   readonly reader: Reader
@@ -30,20 +34,19 @@ export interface Attempt<Item, Reader> {
   readonly items: Items<Item>
 }
 
-/** A watch or a change feed. */
 interface Source<Item, Reader> {
   open(): Coroutine<Attempt<Item, Reader> | Failure>
   /** The item for the time that `scheduleProgress` has set. */
   progress(): Item
+  /** Signals that an item or a failure may be available. */
   onReadable(): void
+  /** Calls `onReadable` in a later turn, once for all replies of this one. */
+  readonly signalsLater?: boolean
 }
 
-/** What a load needs of the attempt that it belongs to. */
-export type LoadHost = Pick<Attempts<unknown, ChangeReader>, 'wait' | 'notify' | 'onLoadFailure'>
-
-/** Delivers the items of a source, and opens it again after a failure. */
-export class Attempts<Item, Reader extends ChangeReader> {
-  /** The failure that has ended the source for good. */
+/** A watch or a change feed that may load the keys, and makes a new attempt after a failure. */
+export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeReader> {
+  /** The failure that has ended the watch for good. Undefined while items are left. */
   failure: Failure | undefined
   /** The latest failure that did not end it. */
   lastProblem: Failure | undefined
@@ -52,17 +55,22 @@ export class Attempts<Item, Reader extends ChangeReader> {
   /** Whether `take` has returned an item. */
   hasStarted = false
   isFollowing = false
+  /** Whether `take` has returned the last item. Only a feed with `until` has one. */
+  isComplete = false
   isClosed = false
+  /** The memory of the keys that a feed has scanned and not delivered. */
+  loadedBytes = 0
   current: Attempt<Item, Reader> | undefined
   readonly #context: WatchContext
   readonly #spec: RestartSpec
   readonly #source: Source<Item, Reader>
   #restarts = 0
-  /** When the consumer was last known to be current, unless the source follows changes. */
+  /** When the consumer was last known to be current, unless the watch follows changes. */
   #currentAt: number
   #isTaking = false
   #isProgressDue = false
   #stopProgress: Cancel | undefined
+  #stopSignal: Cancel | undefined
   /** Stops the opening, the work of `wait`, or the pause before a restart. */
   #stopWork: Cancel = () => {}
 
@@ -79,6 +87,11 @@ export class Attempts<Item, Reader extends ChangeReader> {
     return reader?.staleness ?? Math.round(this.#context.clock.monotonic() - this.#currentAt)
   }
 
+  /** Estimates the memory of what has been fetched and not taken. */
+  get bufferedBytes(): number {
+    return (this.current?.reader.bufferedBytes ?? 0) + this.loadedBytes
+  }
+
   start(): void {
     this.#work(this.#source.open(), (opened) => {
       if (!('reader' in opened)) return this.#lose(opened)
@@ -87,6 +100,7 @@ export class Attempts<Item, Reader extends ChangeReader> {
     })
   }
 
+  /** The changes of one command are available together, so a reader that takes all splits none. */
   take(): Item | undefined {
     this.#isTaking = true
     let item = this.current?.items.next().value ?? undefined
@@ -98,15 +112,26 @@ export class Attempts<Item, Reader extends ChangeReader> {
     return item
   }
 
+  /**
+   * Whether a feed has delivered all changes up to `stamp`. If not, it advances to that stamp even
+   * if no change follows; ask again after `onReadable`.
+   */
+  reaches(stamp: Stamp): boolean {
+    return this.current?.reader.reaches?.(stamp) === true && this.isFollowing
+  }
+
+  /** `onReadable` is not called afterwards. */
   close(): void {
     this.isClosed = true
+    this.#stopSignal?.()
+    this.#stopSignal = undefined
     this.#cancelProgress()
     this.#endAttempt()
   }
 
   /** Signals that the items may go on. Within `take` they do, since they check before they wait. */
   readonly notify = (): void => {
-    if (!this.#isTaking && !this.isClosed) this.#source.onReadable()
+    if (!this.#isTaking && !this.isClosed) this.#signal()
   };
 
   /** Runs `work`, and yields the items of `next` until `work` has ended and none is left. */
@@ -149,6 +174,14 @@ export class Attempts<Item, Reader extends ChangeReader> {
     this.#stopProgress = undefined
   }
 
+  #signal(): void {
+    if (!this.#source.signalsLater) return this.#source.onReadable()
+    this.#stopSignal ??= this.#context.timers.after(0, () => {
+      this.#stopSignal = undefined
+      this.#source.onReadable()
+    })
+  }
+
   #work<T>(work: Coroutine<T>, done: (result: T) => void): void {
     if (this.isClosed) return
     const task = new Task(work, done)
@@ -156,7 +189,7 @@ export class Attempts<Item, Reader extends ChangeReader> {
     task.start()
   }
 
-  /** A source that has lost its position (`compacted`) can only restart if it loads the keys. */
+  /** A watch that has lost its position (`compacted`) can only restart if it loads the keys. */
   #lose(failed: Failure): void {
     const { clock, timers, random } = this.#context
     const { initial, retriesStart } = this.#spec
@@ -164,7 +197,7 @@ export class Attempts<Item, Reader extends ChangeReader> {
     if (!(failed.code === 'compacted' ? initial : mayRetry)) {
       this.failure = failed
       this.close()
-      if (!this.#isTaking) this.#source.onReadable()
+      if (!this.#isTaking) this.#signal()
       return
     }
     this.lastProblem = failed
@@ -180,6 +213,7 @@ export class Attempts<Item, Reader extends ChangeReader> {
     const attempt = this.current
     this.current = undefined
     this.isFollowing = false
+    this.loadedBytes = 0
     this.#stopWork()
     attempt?.reader.close()
   }
