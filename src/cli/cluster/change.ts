@@ -80,12 +80,8 @@ export async function applyChange(
 /** Waits for the moves that are under way, such as those after a join. */
 export async function wait({ values, connection, signal }: Invocation): Promise<CommandResult> {
   const last = await withRouter(connection, signal, async (router) => {
-    const { placement } = await runCall(
-      router,
-      { kind: 'prospect' },
-      { timeoutMs: connection.timeoutMs },
-      signal
-    )
+    const { timeoutMs } = connection
+    const { placement } = await runCall(router, { kind: 'prospect' }, { timeoutMs }, signal)
     const isDone = (current: PlacementStatus): boolean => endsWait({ type: 'regroup' }, current)
     const showsProgress = values.get('json') !== true
     return waitForMoves(router, placement, { signal, showsProgress, isDone })
@@ -227,13 +223,8 @@ async function waitForMoves(
     if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line
     await pause(POLL_INTERVAL_MS, signal)
-    const outcome = await runCall(
-      router,
-      { kind: 'prospect' },
-      { timeoutMs: POLL_TIMEOUT_MS },
-      signal
-    )
-    placement = outcome.placement
+    const options = { timeoutMs: POLL_TIMEOUT_MS }
+    placement = (await runCall(router, { kind: 'prospect' }, options, signal)).placement
   }
   return placement
 }

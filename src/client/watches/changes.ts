@@ -6,7 +6,7 @@ import { checkFlag, checkNames, checkSignal } from '../calls/arguments.ts'
 import type { ClientInternals } from '../calls/internals.ts'
 import { type ChangeFeed, type FeedItem, openFeed } from '../operations/changes/change-feed.ts'
 import { checkMoment } from '../operations/moments/moment-cursor.ts'
-import { NO_CURSOR } from '../operations/watches/initial-watcher.ts'
+import { NO_CURSOR } from '../operations/watches/open-watch.ts'
 import { decodeEvent, resolveTarget, TARGET_OPTIONS, WatchIterator } from './watch.ts'
 
 const OPTIONS = [...TARGET_OPTIONS, 'from', 'until', 'initial', 'signal']

@@ -23,11 +23,7 @@ import { type ReaderInternals, readerInternalsOf } from '../calls/internals.ts'
 import type { Namespace } from '../calls/namespace.ts'
 import { tracePromise } from '../calls/tracing.ts'
 import { type ChangeFeed, type FeedItem, openFeed } from '../operations/changes/change-feed.ts'
-import {
-  type InitialWatch,
-  type OpenWatchItem,
-  openInitialWatch
-} from '../operations/watches/initial-watcher.ts'
+import { openWatch, type Watch, type WatchItem } from '../operations/watches/open-watch.ts'
 import { PendingChanges } from './pending-changes.ts'
 import { resolveTarget, TARGET_OPTIONS, WatchIterator } from './watch.ts'
 
@@ -96,7 +92,7 @@ class LiveMirror<V> implements Mirror<V> {
   readonly #maxBytes: number
   readonly #timeoutMs: number
   readonly #signal: AbortSignal | undefined
-  readonly #watcher: InitialWatch | ChangeFeed
+  readonly #watcher: Watch | ChangeFeed
   readonly #loaded = Promise.withResolvers<Mirror<V>>()
   readonly #iterators = new Map<PendingChanges<V>, ChangeIterator<V>>()
   #current: Contents<V> = { byName: new Map(), bytes: 0 }
@@ -120,7 +116,7 @@ class LiveMirror<V> implements Mirror<V> {
     this.#timeoutMs = checkTimeout(timeout) ?? LOAD_TIMEOUT_MS_DEFAULT
     this.#signal = checkSignal(signal)
     const spec = { ...target, timeoutMs, initial: true, retriesStart: true, checksPermission: true }
-    const open = checkFlag(consistent, 'consistent') ? openFeed : openInitialWatch
+    const open = checkFlag(consistent, 'consistent') ? openFeed : openWatch
     this.#watcher = open(context, { ...spec, previous: false }, () => this.#applyAll())
   }
 
@@ -208,7 +204,7 @@ class LiveMirror<V> implements Mirror<V> {
     for (const iterator of this.#iterators.values()) iterator.deliver()
   }
 
-  #apply(item: OpenWatchItem | FeedItem): void {
+  #apply(item: WatchItem | FeedItem): void {
     if (item.type === 'change') this.#change(item.change)
     else if (item.type === 'changes') for (const change of item.changes) this.#change(change)
     else if (item.type === 'reset') this.#loading = { byName: new Map(), bytes: 0 }

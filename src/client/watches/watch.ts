@@ -18,11 +18,7 @@ import {
 import type { ReaderInternals } from '../calls/internals.ts'
 import type { Namespace } from '../calls/namespace.ts'
 import { checkMoment } from '../operations/moments/moment-cursor.ts'
-import {
-  type OpenWatch,
-  type OpenWatchItem,
-  openWatch
-} from '../operations/watches/initial-watcher.ts'
+import { type OpenWatch, openWatch, type WatchItem } from '../operations/watches/open-watch.ts'
 import type { WatchSpec } from '../operations/watches/watcher.ts'
 
 export const TARGET_OPTIONS = ['key', 'prefix', 'start', 'end']
@@ -53,7 +49,7 @@ export function iterateWatch<V, T extends V>(
   checkOpen()
   const { signal, ...request } = checkWatch(namespace, options)
   const spec = { ...request, timeoutMs, checksPermission: true }
-  const decode = (item: OpenWatchItem): WatchEvent<T> =>
+  const decode = (item: WatchItem): WatchEvent<T> =>
     decodeChange<V, T>(namespace, item, context.map)
   const open = (onReadable: () => void): OpenWatch => openWatch(context, spec, onReadable)
   return new WatchIterator(open, { decode, signal, watches })
@@ -98,7 +94,7 @@ export function resolveTarget<V>(
 
 export function decodeChange<V, T extends V>(
   namespace: Namespace<V>,
-  item: OpenWatchItem,
+  item: WatchItem,
   map?: Corrected
 ): WatchEvent<T> {
   if (item.type !== 'change') return item

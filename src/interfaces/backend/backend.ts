@@ -15,7 +15,7 @@ import type {
   TransactionOutcome,
   TransactionRequest
 } from '../../client/operations/transactions/transaction-steps.ts'
-import type { OpenWatch, OpenWatchSpec } from '../../client/operations/watches/initial-watcher.ts'
+import type { OpenWatch, OpenWatchSpec } from '../../client/operations/watches/open-watch.ts'
 import type { RequestOptions } from '../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { Window } from '../../client/routing/window/window.ts'

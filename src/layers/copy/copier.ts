@@ -238,10 +238,8 @@ export class Copier {
   async #readRange(): Promise<HistoryRange> {
     const { context, map, groups, timeoutMs, signal, rethrow } = this.#from
     this.#checkSource()
-    const { range } = await runOperation(
-      findMoment(context, { map, groups, timeoutMs }),
-      signal
-    ).catch(rethrow)
+    const present = findMoment(context, { map, groups, timeoutMs })
+    const { range } = await runOperation(present, signal).catch(rethrow)
     this.#clock = { time: range.time, now: range.now, at: this.#options.runtime.monotonic() }
     const revisions = await revisionsOf(this.#from)
     if (revisions < this.#seen.revisions) await this.#target.refuse(ROLLED_BACK)

@@ -97,10 +97,8 @@ export async function presentOf(cluster: Cluster, groups?: readonly GroupId[]): 
 /** Like `presentOf`, but returns undefined if a partition has no history. */
 export async function recordedPresentOf(cluster: Cluster): Promise<Stamp | undefined> {
   const { context, timeoutMs, signal } = cluster
-  const { range } = await runOperation(
-    fetchRange(context, { map: mapOf(cluster), timeoutMs }),
-    signal
-  )
+  const query = { map: mapOf(cluster), timeoutMs }
+  const { range } = await runOperation(fetchRange(context, query), signal)
   return range.oldest <= range.now ? range.now : undefined
 }
 

@@ -92,12 +92,8 @@ export class Store<T, V> {
   async awaitJobs(countMax: number, signal: AbortSignal): Promise<readonly Uint8Array[]> {
     this.client.checkOpen()
     const operation = { kind: 'await-jobs', prefix: this.#prefix, countMax } as const
-    const { ids } = await runCall<'await-jobs'>(
-      this.client.context,
-      operation,
-      POLL_OPTIONS,
-      signal
-    )
+    const { context } = this.client
+    const { ids } = await runCall<'await-jobs'>(context, operation, POLL_OPTIONS, signal)
     return ids.map((id) => new Uint8Array(id))
   }
 }

@@ -2,9 +2,10 @@ import { MANY_KEY_BYTES_MAX, MANY_READ_BYTES_MAX } from '../../base/protocol/rea
 import type { ReadRecord } from '../../base/protocol/reads/read.ts'
 import type { CallOptions, Entry, Key } from '../../client/api/key-api.ts'
 import type { ClientInternals } from '../../client/calls/internals.ts'
-import { runCall } from '../../client/calls/promises.ts'
+import { toPromise } from '../../client/calls/promises.ts'
 import { clusterMapOf } from '../../client/keys/scan.ts'
 import { logOfKey } from '../../client/operations/transactions/consistent-get.ts'
+import type { OnOutcome } from '../../client/routing/calls/types.ts'
 
 const REQUEST_KEYS_MAX = 256
 /** It bounds the memory of a round, because a reply has at most 2 MiB. */
@@ -68,11 +69,8 @@ async function send(client: Client, reads: readonly Read[], options: CallOptions
     keys.length > 1
       ? ({ kind: 'get-many', keys } as const)
       : ({ kind: 'get', key: keys[0] as Uint8Array, consistency: 'strong' } as const)
-  const outcome = await runCall<'get' | 'get-many'>(
-    client.context,
-    operation,
-    { timeoutMs, queues: true },
-    signal
+  const outcome = await toPromise(signal, (done: OnOutcome<'get' | 'get-many'>) =>
+    client.context.call<'get' | 'get-many'>(operation, { timeoutMs, queues: true }, done)
   )
   const results = outcome.kind === 'get' ? [outcome] : outcome.reads
   for (const [i, { record }] of results.entries())

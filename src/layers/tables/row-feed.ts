@@ -6,18 +6,14 @@ import type { KeySpan } from '../../base/protocol/reads/scan.ts'
 import { isWithin, type WatchedChange } from '../../base/protocol/reads/watch.ts'
 import type { CallOptions, Range } from '../../client/api/key-api.ts'
 import { type ClientInternals, internalsOf } from '../../client/calls/internals.ts'
-import { runOperation, toPromise } from '../../client/calls/promises.ts'
+import { runOperation } from '../../client/calls/promises.ts'
 import { clusterMapOf, partitionCount } from '../../client/keys/scan.ts'
 import { type ChangeFeed, openFeed } from '../../client/operations/changes/change-feed.ts'
 import { fetchRange } from '../../client/operations/moments/history-range.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
-import {
-  type InitialWatch,
-  openInitialWatch
-} from '../../client/operations/watches/initial-watcher.ts'
+import { openWatch, type Watch } from '../../client/operations/watches/open-watch.ts'
 import { sharedOf } from '../../client/operations/watches/watch-context.ts'
 import { type PollSender, withBriefHold } from '../../client/operations/watches/watch-polls.ts'
-import type { Positions } from '../../client/operations/watches/watch-positions.ts'
 import { Watcher } from '../../client/operations/watches/watcher.ts'
 import { groupOf } from '../../client/routing/calls/transaction-plan.ts'
 import { resolveTarget } from '../../client/watches/watch.ts'
@@ -67,7 +63,7 @@ export interface Subscriber {
 
 interface FollowedRange {
   readonly span: KeySpan
-  readonly source: InitialWatch | ChangeFeed
+  readonly source: Watch | ChangeFeed
   readonly progress: Map<GroupId, Progress>
   isStarted: boolean
   /** What remains of one batch of a change feed, until all ranges have reached its stamps. */
@@ -167,16 +163,12 @@ export class RowFeed {
     const { context } = this.#client
     const { timeout: timeoutMs = this.#client.timeoutMs } = options
     if (this.isConsistent) {
-      const { range } = await runOperation(
-        fetchRange(context, { map: clusterMapOf(context), timeoutMs }),
-        options.signal
-      )
+      const query = { map: clusterMapOf(context), timeoutMs }
+      const { range } = await runOperation(fetchRange(context, query), options.signal)
       return () => this.#reaches(range.now)
     }
     const reads = Array.from(new Set(this.progress.map(({ group }) => group)), (group) =>
-      toPromise<Positions>(undefined, (done) =>
-        sharedOf(context).positions.read({ groups: [group], timeoutMs }, done)
-      )
+      runOperation(sharedOf(context).positions.read({ groups: [group], timeoutMs }))
     )
     const ends = new Map((await Promise.all(reads)).flatMap(({ byGroup }) => [...byGroup]))
     return (progress) => !progress || progress.position >= (ends.get(progress.group) ?? 0)
@@ -202,7 +194,7 @@ export class RowFeed {
     }
     const common = { timeoutMs, initial: 'empty', previous: false, checksPermission: true } as const
     const spec = { ...resolveTarget(namespace, keys), ...common, sendPoll }
-    const source = (this.isConsistent ? openFeed : openInitialWatch)(context, spec, onReadable)
+    const source = (this.isConsistent ? openFeed : openWatch)(context, spec, onReadable)
     const { span } = spec
     const range: FollowedRange = { span, source, progress: new Map(), isStarted: false, held: [] }
     return range
@@ -291,7 +283,7 @@ export class RowFeed {
   #onStart(range: FollowedRange): void {
     const { context, namespace } = this.#client
     range.isStarted = true
-    const start = watcherOf(range)?.startedAt
+    const start = watcherOf(range)?.startedAt.positions
     if (start === undefined) return
     const groupOfShard = (prefix: Uint8Array) =>
       groupOf(namespace.fullKey(prefix), partitionCount(context))

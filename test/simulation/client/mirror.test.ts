@@ -3,10 +3,7 @@ import { UndecodableError } from '../../../src/base/protocol/errors.ts'
 import type { WatchEvent } from '../../../src/client/api/watch-api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { json, text } from '../../../src/client/codecs/codecs.ts'
-import {
-  type OpenWatchItem,
-  openWatch
-} from '../../../src/client/operations/watches/initial-watcher.ts'
+import { openWatch, type WatchItem } from '../../../src/client/operations/watches/open-watch.ts'
 import type { Sender } from '../../../src/client/operations/watches/watch-polls.ts'
 import { mirror } from '../../../src/client/watches/mirror.ts'
 import { checkWatch, decodeChange, WatchIterator } from '../../../src/client/watches/watch.ts'
@@ -80,7 +77,7 @@ test.each(['sendScan', 'sendPoll'] as const)(
       const late: Sender = (request, send, done) =>
         send(request, (outcome) => runtime.after(400, () => done(outcome)))
       const spec = { ...checkWatch(namespace, { initial: true }), timeoutMs: 5_000, [sender]: late }
-      const decode = (item: OpenWatchItem) => decodeChange(namespace, item)
+      const decode = (item: WatchItem) => decodeChange(namespace, item)
       const events = new WatchIterator((onReadable) => openWatch(context, spec, onReadable), {
         decode,
         signal: undefined,

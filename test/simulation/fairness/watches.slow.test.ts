@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
+import { openWatch, type Watch } from '../../../src/client/operations/watches/open-watch.ts'
 import type { WatchContext } from '../../../src/client/operations/watches/watch-context.ts'
-import { Watcher } from '../../../src/client/operations/watches/watcher.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
@@ -22,7 +22,7 @@ class ManyWatches {
   readonly sent = { position: 0, watch: 0 }
   /** While this is set, it collects the replies instead of the watches. */
   delayedReplies: (() => void)[] | undefined
-  readonly watchers: Watcher[] = []
+  readonly watchers: Watch[] = []
   readonly #context: WatchContext
 
   constructor(limits: Partial<NodeLimits> = {}) {
@@ -48,11 +48,7 @@ class ManyWatches {
   start(count: number, runMs = 1_000): void {
     const spec = { span: spanOfPrefix(utf8('a')), groupsOf: () => GROUPS, timeoutMs: 5_000 }
     for (let i = 0; i < count; i++) {
-      const watcher = new Watcher(
-        this.#context,
-        { ...spec, preferredNode: this.node.name },
-        () => {}
-      )
+      const watcher = openWatch(this.#context, { ...spec, preferredNode: this.node.name }, () => {})
       this.watchers.push(watcher)
       watcher.start()
     }

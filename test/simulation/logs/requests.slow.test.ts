@@ -4,7 +4,7 @@ import { encodeCommand, type Operation } from '../../../src/base/protocol/comman
 import { RESULT, type Result } from '../../../src/base/protocol/commands/result.ts'
 import type { GroupId } from '../../../src/base/protocol/ids.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
-import { Watcher } from '../../../src/client/operations/watches/watcher.ts'
+import { openWatch } from '../../../src/client/operations/watches/open-watch.ts'
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
@@ -144,7 +144,7 @@ test('watches and eventual reads find the leader while a move waits for a dead n
   cluster.run(500)
   expect(get('eventual')).toMatchObject({ ok: true })
   const spec = { span: spanOfPrefix(utf8('')), groupsOf: () => [1], timeoutMs: 2_000 }
-  const watcher = new Watcher(client.router, spec, () => {})
+  const watcher = openWatch(client.router, spec, () => {})
   watcher.start()
   cluster.run(500)
   send(fixture, 1, 1, { type: 'put', key: keyIn(1), value: utf8('new') })

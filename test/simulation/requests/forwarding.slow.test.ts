@@ -6,7 +6,7 @@ import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import { changeCluster } from '../../../src/client/operations/cluster/cluster-admin.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type { TransactionOutcome } from '../../../src/client/operations/transactions/transaction-steps.ts'
-import { Watcher, type WatchItem } from '../../../src/client/operations/watches/watcher.ts'
+import { openWatch, type WatchItem } from '../../../src/client/operations/watches/open-watch.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -121,7 +121,7 @@ test('a watch shows the changes of all partitions at once', () => {
   const groupsOf = (partitions: number): number[] =>
     Array.from({ length: partitions }, (_, i) => groupOfPartition(i))
   const request = { span: spanOfPrefix(utf8('key')), groupsOf, timeoutMs: TIMEOUT_MS }
-  const watcher = new Watcher(client.router, request, () => {
+  const watcher = openWatch(client.router, request, () => {
     for (let item: WatchItem | undefined; ;) {
       item = watcher.take()
       if (item === undefined) break

@@ -4,10 +4,11 @@ import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import {
-  Watcher,
-  type WatchItem,
-  type WatchSpec
-} from '../../../src/client/operations/watches/watcher.ts'
+  openWatch,
+  type Watch,
+  type WatchItem
+} from '../../../src/client/operations/watches/open-watch.ts'
+import type { WatchSpec } from '../../../src/client/operations/watches/watcher.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { NodeLimits } from '../../../src/core/runtime/limits.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
@@ -25,7 +26,7 @@ const STALE_MS = 5_000
 class WatchFixture {
   readonly cluster: SimulatedCluster
   readonly items: WatchItem[] = []
-  watcher: Watcher
+  watcher: Watch
   notifications = 0
 
   constructor(seed: string, limits: Partial<NodeLimits> = {}) {
@@ -38,7 +39,11 @@ class WatchFixture {
   }
 
   /** Watches the prefix `a`. */
-  watch(request: Partial<WatchSpec>): Watcher {
+  get cursor(): string {
+    return this.watcher.current?.reader.cursor ?? ''
+  }
+
+  watch(request: Partial<WatchSpec>): Watch {
     this.watcher?.close()
     const driver = this.cluster.clients[0]?.router
     if (driver === undefined) throw new Error('no client')
@@ -48,7 +53,7 @@ class WatchFixture {
       timeoutMs: 5_000,
       ...request
     }
-    this.watcher = new Watcher(driver, whole, () => this.notifications++)
+    this.watcher = openWatch(driver, whole, () => this.notifications++)
     this.watcher.start()
     return this.watcher
   }
@@ -96,7 +101,7 @@ class WatchFixture {
 
 const changesOf = (items: readonly WatchItem[]): string[] =>
   items.flatMap((item) => {
-    if (item.type === 'progress') return []
+    if (item.type !== 'change') return []
     const { key, value, expired } = item.change
     const what = value === undefined ? (expired ? 'expired' : 'deleted') : utf8Text(value)
     return [`${utf8Text(key)} ${what}`]
@@ -171,7 +176,7 @@ test('bookmarkable: progress events arrive at the start and periodically', () =>
   const fixture = new WatchFixture('bookmarkable')
   fixture.put('a1', 'before')
   fixture.watch({})
-  expect(fixture.drain(3_000)).toMatchObject([{ type: 'progress', cursor: fixture.watcher.cursor }])
+  expect(fixture.drain(3_000)).toMatchObject([{ type: 'progress', cursor: fixture.cursor }])
   fixture.put('a1', 'after')
   const later = fixture.drain(21_000)
   expect(changesOf(later)).toEqual(['a1 after'])
@@ -186,7 +191,7 @@ test.each([1, 20])('progress says how long no node has answered one of %i watche
   const { router } = fixture.cluster.clients[0] as SimulatedClient
   const spec = { span: spanOfPrefix(utf8('b')), groupsOf: () => [1], timeoutMs: 5_000 }
   const preferredNode = fixture.cluster.nodes[0]?.name
-  for (let i = 1; i < count; i++) new Watcher(router, { ...spec, preferredNode }, () => {}).start()
+  for (let i = 1; i < count; i++) openWatch(router, { ...spec, preferredNode }, () => {}).start()
   fixture.cluster.run(500)
   fixture.watch({ preferredNode })
   const stalenessWithin = (ms: number): readonly number[] =>
@@ -391,7 +396,7 @@ test('a cursor ahead of a replica is accepted when the replica catches up', () =
   fixture.watch({})
   fixture.drain()
   // Only the partition of this key is at position 1.
-  fixture.watch({ from: fixture.watcher.cursor.replace(/\b1(?=\.|$)/, '2') })
+  fixture.watch({ from: fixture.cursor.replace(/\b1(?=\.|$)/, '2') })
   expect(fixture.drain(100)).toEqual([])
   for (const value of ['second', 'third']) fixture.put('a', value)
   // Long enough for a follower to apply, but shorter than an idle long poll of two seconds.

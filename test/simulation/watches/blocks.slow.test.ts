@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import type { WatchPage } from '../../../src/base/protocol/reads/watch.ts'
-import { Watcher } from '../../../src/client/operations/watches/watcher.ts'
+import { openWatch } from '../../../src/client/operations/watches/open-watch.ts'
 import { BLOCK_BYTES } from '../../../src/core/state/history/blocks.ts'
 import { blockKey } from '../../../src/core/state/rows/row-keys.ts'
 import { longTest } from '../../long-test.ts'
@@ -151,9 +151,10 @@ test('a gap in the history is reported as compacted', () => {
 longTest('a watch that meets a damaged block continues on another replica', () => {
   const fixture = new HistoryFixture(3)
   const spec = { span: spanOf('k'), groupsOf: () => [1], timeoutMs: 5_000 }
-  const first = new Watcher(fixture.context, spec, () => {})
+  const first = openWatch(fixture.context, spec, () => {})
   first.start()
   fixture.until(() => first.take() !== undefined)
+  const from = first.current?.reader.cursor
   first.close()
   fixture.fill('k', 20, BLOCK_BYTES / 4)
   fixture.crash()
@@ -161,11 +162,7 @@ longTest('a watch that meets a damaged block continues on another replica', () =
   const node = fixture.leaderNode()
   const damaged = fixture.leader()
   damageRow(node, storeKeyOf(node, 1, blockKey(damaged.state.history.firstBlock + 2)), 'value')
-  const watcher = new Watcher(
-    fixture.context,
-    { ...spec, from: first.cursor, preferredNode: node.name },
-    () => {}
-  )
+  const watcher = openWatch(fixture.context, { ...spec, from, preferredNode: node.name }, () => {})
   watcher.start()
   const names: unknown[] = []
   fixture.until(() => {
@@ -186,7 +183,7 @@ test('a watch that needs a block without an intact copy ends with `compacted`', 
   fixture.cluster.run(2_500)
   const node = fixture.leaderNode()
   damageRow(node, storeKeyOf(node, 1, blockKey(2)), 'value')
-  const watcher = new Watcher(fixture.context, { ...spec, since }, () => {})
+  const watcher = openWatch(fixture.context, { ...spec, since }, () => {})
   watcher.start()
   fixture.until(() => watcher.take() === undefined && watcher.failure !== undefined)
   expect(watcher.failure?.code).toBe('compacted')

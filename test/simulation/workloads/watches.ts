@@ -4,15 +4,16 @@ import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.t
 import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
 import { keyAfter, spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import {
+  openWatch,
+  type Watch,
+  type WatchItem
+} from '../../../src/client/operations/watches/open-watch.ts'
+import {
   parseCursor,
   type WatchPosition,
   type WatchScope
 } from '../../../src/client/operations/watches/watch-cursor.ts'
-import {
-  Watcher,
-  type WatchItem,
-  type WatchSpec
-} from '../../../src/client/operations/watches/watcher.ts'
+import type { WatchSpec } from '../../../src/client/operations/watches/watcher.ts'
 import type { Process } from '../../../src/testing/simulation/simulator.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
 import type { ChangeInvariants } from '../../support/simulation/invariants/changes.ts'
@@ -115,7 +116,7 @@ class CheckedWatch {
   readonly #prefix: string
   readonly #paceMs: number
   readonly #streams: Stream[] = []
-  #watcher: Watcher | undefined
+  #watcher: Watch | undefined
   #host: Host | undefined
   #watched: WatchScope | undefined
   #isCovered = (): boolean => false
@@ -260,7 +261,7 @@ class CheckedWatch {
     this.#isCovered = this.#deps.changes.trackCoverage(
       ({ oldestPosition }, group) => oldestPosition <= this.#completedPosition(group)
     )
-    this.#watcher = new Watcher(host.context, request, () => {})
+    this.#watcher = openWatch(host.context, request, () => {})
     this.#watcher.start()
   }
 

@@ -7,7 +7,7 @@ import { knownMap } from '../first-map.ts'
 import { findMoment } from '../moments/history-range.ts'
 import { type At, foreignTagOfMoment, formatMomentCursor } from '../moments/moment-cursor.ts'
 import { refuseForeignCursor } from '../watches/foreign-cursor.ts'
-import { NO_CURSOR } from '../watches/initial-watcher.ts'
+import { NO_CURSOR } from '../watches/open-watch.ts'
 import type { LoadSpec } from '../watches/range-loader.ts'
 import {
   type Attempt,

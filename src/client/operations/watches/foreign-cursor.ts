@@ -4,9 +4,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { CallContext } from '../call-context.ts'
 import { request } from '../requests.ts'
 
-export const OTHER_CLUSTER = 'the cursor belongs to another cluster'
-
-const FOREIGN = failure('invalid_argument', `from: ${OTHER_CLUSTER}`)
+const FOREIGN = failure('invalid_argument', 'from: the cursor belongs to another cluster')
 const RESTORED = failure(
   'compacted',
   'the cursor belongs to the cluster whose backup was restored here, and a backup has no ' +

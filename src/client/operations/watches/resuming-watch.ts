@@ -4,8 +4,10 @@ import { CODES, type Failure } from '../../../base/protocol/errors.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import { type BackOffPolicy, backOff } from '../../routing/calls/retry.ts'
 import type { WatchContext } from './watch-context.ts'
-import { PROGRESS_MS, type Watcher } from './watcher.ts'
+import type { Watcher } from './watcher.ts'
 
+/** The time between `progress` items: half the documented one, to allow for delays. */
+const PROGRESS_MS = 5_000
 /** All watches lose their positions together, as in a restore, and must not all load at once. */
 const RESTART_BACK_OFF: BackOffPolicy = { firstMs: 1_000, maxMs: 8_000, jitter: 'full' }
 
@@ -44,7 +46,7 @@ interface Source<Item, Reader> {
   readonly signalsLater?: boolean
 }
 
-/** A watch or a change feed that may load the keys, and makes a new attempt after a failure. */
+/** A watch or a change feed. It may load the keys, and makes a new attempt after a failure. */
 export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeReader> {
   /** The failure that has ended the watch for good. Undefined while items are left. */
   failure: Failure | undefined
@@ -55,6 +57,7 @@ export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeR
   /** Whether `take` has returned an item. */
   hasStarted = false
   isFollowing = false
+  isProgressDue = false
   /** Whether `take` has returned the last item. Only a feed with `until` has one. */
   isComplete = false
   isClosed = false
@@ -68,8 +71,7 @@ export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeR
   /** When the consumer was last known to be current, unless the watch follows changes. */
   #currentAt: number
   #isTaking = false
-  #isProgressDue = false
-  #stopProgress: Cancel | undefined
+  #stopProgress: Cancel = () => {}
   #stopSignal: Cancel | undefined
   /** Stops the opening, the work of `wait`, or the pause before a restart. */
   #stopWork: Cancel = () => {}
@@ -103,10 +105,10 @@ export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeR
   /** The changes of one command are available together, so a reader that takes all splits none. */
   take(): Item | undefined {
     this.#isTaking = true
-    let item = this.current?.items.next().value ?? undefined
+    let item = this.current?.items.next().value as Item | undefined
     const failed = item === undefined ? this.current?.reader.failure : undefined
     if (failed !== undefined) this.#lose(failed)
-    if (this.#isProgressDue) item ??= this.#source.progress()
+    if (this.isProgressDue) item ??= this.#source.progress()
     this.#isTaking = false
     this.hasStarted ||= item !== undefined
     return item
@@ -125,7 +127,8 @@ export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeR
     this.isClosed = true
     this.#stopSignal?.()
     this.#stopSignal = undefined
-    this.#cancelProgress()
+    this.isProgressDue = false
+    this.#stopProgress()
     this.#endAttempt()
   }
 
@@ -150,7 +153,6 @@ export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeR
     this.isFollowing = true
     this.mustLoad = false
     this.#restarts = 0
-    this.#cancelProgress()
   }
 
   /** A load repeats its own reads after a temporary failure. */
@@ -160,18 +162,13 @@ export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeR
   }
 
   scheduleProgress(): void {
-    this.#cancelProgress()
+    this.isProgressDue = false
+    this.#stopProgress()
     if (this.isClosed) return
     this.#stopProgress = this.#context.timers.after(PROGRESS_MS, () => {
-      this.#isProgressDue = true
+      this.isProgressDue = true
       this.notify()
     })
-  }
-
-  #cancelProgress(): void {
-    this.#isProgressDue = false
-    this.#stopProgress?.()
-    this.#stopProgress = undefined
   }
 
   #signal(): void {
@@ -203,7 +200,6 @@ export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeR
     this.lastProblem = failed
     this.mustLoad ||= failed.code === 'compacted'
     this.#currentAt = clock.monotonic() - this.staleness
-    if (this.isFollowing && this.#stopProgress === undefined) this.scheduleProgress()
     this.#endAttempt()
     const delayMs = backOff(this.#restarts++, random, RESTART_BACK_OFF)
     this.#stopWork = timers.after(delayMs, () => this.start())

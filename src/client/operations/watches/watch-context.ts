@@ -1,7 +1,6 @@
-import { type Coroutine, suspend } from '../../../base/platform/coroutine.ts'
 import type { CallContext } from '../call-context.ts'
 import { WatchPolls } from './watch-polls.ts'
-import { type PositionQuery, PositionReader, type Positions } from './watch-positions.ts'
+import { PositionReader } from './watch-positions.ts'
 
 export type WatchContext = Pick<
   CallContext,
@@ -21,8 +20,4 @@ export function sharedOf(context: WatchContext): Shared {
   const shared = known ?? { positions: new PositionReader(context), polls: new WatchPolls(context) }
   sharedByContext.set(context, shared)
   return shared
-}
-
-export function readPositions(context: WatchContext, query: PositionQuery): Coroutine<Positions> {
-  return suspend((done) => sharedOf(context).positions.read(query, done))
 }

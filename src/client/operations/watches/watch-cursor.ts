@@ -1,3 +1,4 @@
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import {
   CLUSTER_TAG_PATTERN,
   type ClusterId,
@@ -7,7 +8,6 @@ import {
   partitionOfGroup
 } from '../../../base/protocol/ids.ts'
 import { LOG_NUMBER_MAX } from '../../../base/protocol/limits.ts'
-import { OTHER_CLUSTER } from './foreign-cursor.ts'
 
 // The text format of a watch cursor:
 //
@@ -53,23 +53,19 @@ export function formatCursor(scope: WatchScope, positions: readonly string[]): s
 /** The tag of the cluster that wrote `cursor`, if it is a watch cursor of another cluster. */
 export function foreignTagOf(
   cursor: string,
-  { clusterId, partitions }: Pick<WatchScope, 'clusterId' | 'partitions'>
+  { clusterId, settings }: ClusterMap
 ): string | undefined {
   const [, tag, count = ''] = CURSOR_PATTERN.exec(cursor) ?? []
-  const isOwn = clusterId.startsWith(tag ?? '') && Number.parseInt(count, BASE) === partitions
-  return isOwn ? undefined : tag
+  const hasSameCount = Number.parseInt(count, BASE) === settings.partitions
+  return hasSameCount && clusterId.startsWith(tag ?? '') ? undefined : tag
 }
 
-/** Returns an error message if the cursor is not valid for `scope`. */
+/** Returns an error message if a cursor that is not foreign is not valid for `scope`. */
 export function parseCursor(
   cursor: string,
-  scope: WatchScope
+  { partitions, groups }: WatchScope
 ): ReadonlyMap<GroupId, WatchPosition> | string {
-  const rest = CURSOR_PATTERN.exec(cursor)?.[3]
-  if (rest === undefined) return 'the cursor is malformed; pass a cursor returned by a watch'
-  if (foreignTagOf(cursor, scope) !== undefined) return OTHER_CLUSTER
-  const { partitions, groups } = scope
-  const positions = parsePositions(rest, partitions)
+  const positions = parsePositions(CURSOR_PATTERN.exec(cursor)?.[3] ?? '', partitions)
   if (positions === undefined) return 'the cursor is malformed; pass a cursor returned by a watch'
   if (groups.some((group) => !positions.has(group)))
     return 'the cursor belongs to a watch of other keys'

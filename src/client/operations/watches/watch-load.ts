@@ -3,7 +3,7 @@ import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { nameOfKey } from '../transactions/transaction-steps.ts'
 import { type LoadSpec, RangeLoader } from './range-loader.ts'
 import { type Items, type ResumingWatch, until } from './resuming-watch.ts'
-import { readPositions, type WatchContext } from './watch-context.ts'
+import { sharedOf, type WatchContext } from './watch-context.ts'
 import type { Watcher } from './watcher.ts'
 
 /** The scan waits for the watch once the keys that may be ahead of it take this much memory. */
@@ -41,14 +41,14 @@ export function* loadWatch(
   }
   /** Skips a change if the scan has shown it or a later one, or will. */
   const takeNews = (): WatchedChange | undefined => {
-    for (let item = watcher.take(); item !== undefined; item = watcher.take()) {
-      if (item.type !== 'change' || loader.isUnread(item.change.key)) continue
-      if (item.change.revision > (ahead.get(nameOfKey(item.change.key)) ?? 0)) return item.change
+    for (let change = watcher.take(); change !== undefined; change = watcher.take()) {
+      if (loader.isUnread(change.key)) continue
+      if (change.revision > (ahead.get(nameOfKey(change.key)) ?? 0)) return change
     }
     return undefined
   }
-  const query = { groups: [...watcher.positions.keys()], timeoutMs: spec.timeoutMs }
-  const readEnds = () => readPositions(context, query)
+  const query = { groups: watcher.startedAt.scope.groups, timeoutMs: spec.timeoutMs }
+  const readEnds = () => sharedOf(context).positions.read(query)
   do {
     while (loader.unread.size > 0 && aheadBytes < AHEAD_BYTES_MAX) {
       yield* until(() => true, takeNews)

@@ -1,5 +1,11 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { type Coroutine, inParallel, Task } from '../../../base/platform/coroutine.ts'
+import {
+  type Coroutine,
+  inParallel,
+  suspend,
+  Task,
+  within
+} from '../../../base/platform/coroutine.ts'
 import { Rounds } from '../../../base/platform/rounds.ts'
 import { TurnLimiter } from '../../../base/platform/turn-limiter.ts'
 import { failure, type OrFailure } from '../../../base/protocol/errors.ts'
@@ -21,7 +27,7 @@ export interface GroupPositions {
 
 export type Positions = OrFailure<GroupPositions>
 
-export interface PositionQuery {
+interface PositionQuery {
   /** One group, or all groups in ascending order. */
   readonly groups: readonly GroupId[]
   readonly timeoutMs: number
@@ -29,7 +35,6 @@ export interface PositionQuery {
 
 interface Waiter {
   readonly done: (positions: Positions) => void
-  stopTimer: Cancel
   /** Set once the waiter's round has begun. */
   endRound?: Cancel
 }
@@ -49,42 +54,36 @@ export class PositionReader {
     this.#starts = new TurnLimiter(context.timers, STARTS_PER_TURN)
   }
 
-  /** `done` may be called synchronously. It is not called after cancellation. */
-  read(query: PositionQuery, done: Waiter['done']): Cancel {
+  *read(query: PositionQuery): Coroutine<Positions> {
     const { groups, timeoutMs } = query
     const name = `${groups[0]} ${groups.length} ${timeoutMs}`
-    const waiter: Waiter = { done, stopTimer: () => {} }
-    const leave = (): void => {
-      waiter.stopTimer()
+    const round = suspend<Positions>((done) => this.#join(name, query, { done }))
+    // The requests of a round have the same timeout, but a later round begins late.
+    const isLate = this.#rounds.waiting(name) !== undefined
+    const positions = yield* isLate ? within(this.#context.timers, timeoutMs, round) : round
+    if (positions === undefined) {
+      const message = `a watched partition did not respond within ${timeoutMs} ms`
+      return { ok: false, failure: failure('timeout', message) }
+    }
+    yield* suspend((done) => this.#starts.run(done))
+    return positions
+  }
+
+  #join(name: string, query: PositionQuery, waiter: Waiter): Cancel {
+    const waiters = this.#rounds.join(name, waiter, (all, onEnd) => {
+      const round = new Task<Positions | undefined>(
+        fetchPositions(this.#context, query),
+        (read) => {
+          onEnd()
+          if (read !== undefined) for (const { done } of all) done(read)
+        }
+      )
+      for (const one of all) one.endRound = () => round.end(undefined)
+      round.start()
+    })
+    return () => {
       waiters.delete(waiter)
       if (waiters.size === 0) waiter.endRound?.()
-    }
-    if (this.#rounds.waiting(name) !== undefined) {
-      waiter.stopTimer = this.#context.timers.after(timeoutMs, () => {
-        leave()
-        const message = `a watched partition did not respond within ${timeoutMs} ms`
-        done({ ok: false, failure: failure('timeout', message) })
-      })
-    }
-    const waiters = this.#rounds.join(name, waiter, (all, end) => this.#begin(query, all, end))
-    return leave
-  }
-
-  #begin(query: PositionQuery, waiters: Set<Waiter>, onEnd: () => void): void {
-    const round = new Task<Positions | undefined>(fetchPositions(this.#context, query), (read) => {
-      onEnd()
-      if (read !== undefined) this.#deliver(waiters, read)
-    })
-    for (const waiter of waiters) waiter.endRound = () => round.end(undefined)
-    round.start()
-  }
-
-  #deliver(waiters: Set<Waiter>, positions: Positions): void {
-    for (const waiter of waiters) {
-      waiter.stopTimer()
-      this.#starts.run(() => {
-        if (waiters.delete(waiter)) waiter.done(positions)
-      })
     }
   }
 }

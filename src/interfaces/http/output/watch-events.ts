@@ -3,10 +3,7 @@ import type { Cancel } from '../../../base/platform/clock.ts'
 import { realTimers } from '../../../base/platform/system.ts'
 import { type Corrected, dateOfStamp } from '../../../base/protocol/history/dates.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
-import type {
-  OpenWatch,
-  OpenWatchItem
-} from '../../../client/operations/watches/initial-watcher.ts'
+import type { OpenWatch, WatchItem } from '../../../client/operations/watches/open-watch.ts'
 import type { Source } from '../../backend/backend.ts'
 import { changeJson, typeOfChange } from '../change-json.ts'
 import type { Encoding } from '../url-keys.ts'
@@ -74,7 +71,7 @@ export function watchEvents(
 }
 
 /** The `data` of the result is the same for all watches. */
-function formatEvent(item: OpenWatchItem, format: EventFormat): EventPart {
+function formatEvent(item: WatchItem, format: EventFormat): EventPart {
   const { cursor } = item
   if (item.type === 'progress')
     return [`event: progress\nid: ${cursor}\n`, `data: {"staleness":${item.staleness}}\n\n`]

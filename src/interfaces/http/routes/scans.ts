@@ -1,6 +1,7 @@
 import { Buffer } from 'node:buffer'
 import type { Readable } from 'node:stream'
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { spawn } from '../../../base/platform/coroutine.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import type { IdempotentRequest } from '../../../base/protocol/commands/idempotency.ts'
 import { failure } from '../../../base/protocol/errors.ts'
@@ -241,7 +242,7 @@ function* deleteOnce(
   let keeps: ((entry: ScanEntry) => boolean) | undefined
   if (idempotency !== undefined) {
     const run: Change['run'] = (done) => {
-      new PositionReader(context).read({ ...range, ...options }, (read) =>
+      spawn(new PositionReader(context).read({ ...range, ...options }), (read) =>
         done(read.ok ? { ok: true, body: [...read.byGroup], groups: [] } : read)
       )
       return () => {}

@@ -39,11 +39,8 @@ const groupOf = (partition: number | null) =>
   partition === null ? SYSTEM_GROUP : groupOfPartition(partition)
 
 export async function readPlan(survey: Survey, { changes, added }: PlanRequest): Promise<MovePlan> {
-  const { placement } = await runCall(
-    survey.deps,
-    { kind: 'prospect' },
-    { timeoutMs: survey.remainingMs }
-  )
+  const options = { timeoutMs: survey.remainingMs }
+  const { placement } = await runCall(survey.deps, { kind: 'prospect' }, options)
   const planned = computePlan(
     withAddedNodes(placement, added),
     added.length > 0 ? [NO_CHANGE, ...changes] : changes

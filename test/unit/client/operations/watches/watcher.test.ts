@@ -2,9 +2,9 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import {
-  type OpenWatchItem,
-  openWatch
-} from '../../../../../src/client/operations/watches/initial-watcher.ts'
+  openWatch,
+  type WatchItem
+} from '../../../../../src/client/operations/watches/open-watch.ts'
 import type { WatchContext } from '../../../../../src/client/operations/watches/watch-context.ts'
 import {
   isCompacted,
@@ -15,10 +15,10 @@ import type { WatchSpec } from '../../../../../src/client/operations/watches/wat
 import { WatchIterator } from '../../../../../src/client/watches/watch.ts'
 import { cursorAt, EVERYTHING, pageOf, putAt, watchContext } from './watch-context.ts'
 
-const format = (item: OpenWatchItem): string =>
+const format = (item: WatchItem): string =>
   item.type === 'change' ? (utf8Text(item.change.key) ?? '') : item.type
 
-const read = (context: WatchContext, request: WatchSpec): WatchIterator<OpenWatchItem, string> =>
+const read = (context: WatchContext, request: WatchSpec): WatchIterator<WatchItem, string> =>
   new WatchIterator((onReadable) => openWatch(context, request, onReadable), {
     decode: format,
     signal: undefined,

@@ -3,8 +3,11 @@ import { afterEach, expect, test } from 'vitest'
 import { silentLogger } from '../../../../../src/base/platform/logger.ts'
 import { utf8, utf8Text } from '../../../../../src/base/protocol/bytes.ts'
 import { type Failure, failure } from '../../../../../src/base/protocol/errors.ts'
-import type { OpenWatch } from '../../../../../src/client/operations/watches/initial-watcher.ts'
-import type { WatchItem, WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
+import type {
+  OpenWatch,
+  WatchItem
+} from '../../../../../src/client/operations/watches/open-watch.ts'
+import type { WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
 import { STARTING_BACKEND } from '../../../../../src/interfaces/backend/backend.ts'
 import { type HttpServer, startHttpServer } from '../../../../../src/interfaces/http/server.ts'
 import { poll, RawHttp, rawRequest } from '../../../../support/http/raw-http.ts'
