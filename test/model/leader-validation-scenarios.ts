@@ -121,21 +121,22 @@ export const SCENARIOS: Readonly<Record<string, Case>> = {
   },
   'read-only gets beside a writer in two logs': {
     logs: C_APART,
+    stamps: [2, 0],
     present: ['a', 'c'],
     plans: [{ gets: ['a', 'c'] }, { puts: ['c', 'a'] }],
-    needs: ['asksAnchor', 'distrustsForgottenRecord']
+    needs: ['asksAnchor', 'distrustsForgottenRecord', 'exemptsOnlyWithinLog']
   },
   'read-only gets of which one meets an obstacle': {
     logs: ONE_LOG,
     present: ['a'],
     expiring: ['b'],
     plans: [{ gets: ['a', 'b'] }, { puts: ['a', 'b'] }],
-    needs: ['exemptsOnlyLastRequest']
+    needs: ['exemptsOnlyIfAllAtomic']
   },
   'a read-only scan beside a writer in two logs': {
     logs: C_APART,
     plans: [{ scan: ['a', 'b'] }, { puts: ['c', 'a', 'b'] }],
-    needs: ['exemptsOnlyAtomicReply', 'atomicReplyHasNoIntent']
+    needs: ['atomicReplyKeepsStamp', 'atomicReplyHasNoIntent']
   },
   'read-only gets in two logs that merge': {
     logs: B_APART,
@@ -152,6 +153,13 @@ export const SCENARIOS: Readonly<Record<string, Case>> = {
     splitsOff: ['b'],
     needs: []
   },
+  'a read-only scan of partitions that leave its log': {
+    logs: ONE_LOG,
+    plans: [{ scan: ['a', 'b'] }, { puts: ['a', 'b'] }],
+    events: ['split'],
+    splitsOff: ['a', 'b'],
+    needs: ['atomicReplyKeepsPartitions']
+  },
   'a read-only scan of a key that expires': {
     logs: ONE_LOG,
     present: ['b'],
@@ -160,7 +168,7 @@ export const SCENARIOS: Readonly<Record<string, Case>> = {
       { scan: ['a'], gets: ['b'] },
       { gets: ['a'], puts: ['b'] }
     ],
-    needs: ['exemptsOnlyLastRequest']
+    needs: ['exemptsOnlyIfAllAtomic']
   },
   'read-only gets of a key that comes and goes': {
     logs: ONE_LOG,

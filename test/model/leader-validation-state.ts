@@ -54,13 +54,18 @@ export const RULES = {
   asksAnchor: NO_MOMENT,
   /** An anchor that has forgotten the transaction does not say so. */
   distrustsForgottenRecord: NO_MOMENT,
-  exemptsOnlyAtomicReply: NO_MOMENT,
+  /** A reply is atomic only if its log has applied nothing while the pages were read. */
+  atomicReplyKeepsStamp: NO_MOMENT,
+  /** A split or a release moves partitions without raising the stamp. */
+  atomicReplyKeepsPartitions: NO_MOMENT,
   atomicReplyHasNoIntent: NO_MOMENT,
   /**
-   * The exempt request was sent after all other reads had returned. The highest stamp is not
-   * enough, because a plain get or a page may show a later state than the stamp of its request.
+   * The reads with the highest stamp need no check, provided that all replies are atomic. A plain
+   * get or any other page may show a later state than the stamp of its request.
    */
-  exemptsOnlyLastRequest: NO_MOMENT
+  exemptsOnlyIfAllAtomic: NO_MOMENT,
+  /** They must also come from logs with the same partitions. */
+  exemptsOnlyWithinLog: NO_MOMENT
 } as const
 
 export type Rule = keyof typeof RULES
@@ -137,12 +142,12 @@ export interface Read {
   readonly keys: Keys
   readonly isScan: boolean
   readonly log: LogId
+  /** Those that the log had at `stamp`. */
+  readonly partitions: string
   readonly stamp: number
   /** The revisions of the first of `keys`. The read has returned when it has all. */
   readonly seen: readonly number[]
   readonly isAtomic: boolean
-  /** Whether all earlier requests had returned when this one was sent. */
-  readonly followsAll: boolean
 }
 
 export interface Transaction {

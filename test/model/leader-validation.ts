@@ -206,10 +206,10 @@ export class LeaderValidationModel implements Model<State> {
       keys,
       isScan,
       log,
+      partitions: state.logs[log].keys.join(''),
       stamp: state.logs[log].stamp,
       seen: isPlain && !isScan ? [revision] : [],
-      isAtomic: this.#isReadOnly(t) && (isScan || isPlain),
-      followsAll: this.#isReadOnly(t) && reads.every(hasReturned)
+      isAtomic: this.#isReadOnly(t) && (isScan || isPlain)
     }
     return withTransaction(state, t, { reads: [...reads, read] })
   }
@@ -219,9 +219,12 @@ export class LeaderValidationModel implements Model<State> {
     const read = reads[i] as Read
     const key = read.keys[read.seen.length] as Key
     const log = state.logs[read.log]
-    const hasIntent =
-      this.#rules.atomicReplyHasNoIntent && this.#logs.writerOf(state, key) !== undefined
-    const isAtomic = read.isAtomic && serves(log, key) && log.stamp === read.stamp && !hasIntent
+    const rules = this.#rules
+    const isAtomic =
+      read.isAtomic &&
+      (log.stamp === read.stamp || !rules.atomicReplyKeepsStamp) &&
+      (serves(log, key) || !rules.atomicReplyKeepsPartitions) &&
+      (this.#logs.writerOf(state, key) === undefined || !rules.atomicReplyHasNoIntent)
     const seen = [...read.seen, this.#logs.visible(state)[key]]
     return withTransaction(state, t, { reads: reads.with(i, { ...read, seen, isAtomic }) })
   }
@@ -261,8 +264,10 @@ export class LeaderValidationModel implements Model<State> {
   #readOnlySteps(state: State, t: number, to: To): void {
     const transaction = transactionOf(state, t)
     const { reads, checked, met, moments } = transaction
-    const exempt = this.#exemptRead(transaction)
-    const open = reads.filter((read) => read !== exempt && !checked.includes(carrierOf(read)))
+    const exempt = this.#exemptReads(transaction)
+    const open = reads.filter(
+      (read) => !exempt.includes(read) && !checked.includes(carrierOf(read))
+    )
     const [writer] = met
     if (writer !== undefined) to(`T${t} asks about T${writer}`, this.#askAnchor(state, t, writer))
     else if (open.length === 0) {
@@ -278,13 +283,14 @@ export class LeaderValidationModel implements Model<State> {
       check(state.deposed, 0, 'the deposed leader')
   }
 
-  #exemptRead({ reads }: Transaction): Read | undefined {
-    const { exemptsOnlyAtomicReply, exemptsOnlyLastRequest } = this.#rules
-    const last = reads.at(-1) as Read
-    const isLatest = exemptsOnlyLastRequest
-      ? last.followsAll
-      : reads.every(({ log, stamp }) => log === last.log && stamp <= last.stamp)
-    return isLatest && (last.isAtomic || !exemptsOnlyAtomicReply) ? last : undefined
+  #exemptReads({ reads }: Transaction): readonly Read[] {
+    const { exemptsOnlyIfAllAtomic, exemptsOnlyWithinLog } = this.#rules
+    const atomic = reads.filter(({ isAtomic }) => isAtomic)
+    const logs = new Set(reads.map(({ partitions }) => partitions))
+    if (exemptsOnlyIfAllAtomic && atomic.length < reads.length) return []
+    if (exemptsOnlyWithinLog && logs.size > 1) return []
+    const highest = Math.max(...reads.map(({ stamp }) => stamp))
+    return atomic.filter(({ stamp }) => stamp === highest)
   }
 
   #check(state: State, t: number, leader: View, reads: readonly Read[]): State {
