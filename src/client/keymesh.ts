@@ -519,7 +519,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
         writes.transact(fencedTransaction(change), limits, (outcome) =>
           done(asPlainWrite(change, outcome))
         )
-      return this.#track(signal, start)
+      return toPromise(signal, start)
     }
     const start = (done: OnOutcome<'mutate'>): (() => void) =>
       writes.mutate(operation, limits, done)
@@ -536,10 +536,9 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const limits = { ...this.#limitsOf(checked), queues: true }
     const read = (timeoutMs: number, done: (read: ReadManyOutcome) => void): (() => void) =>
       readMany(this.#context, { keys, consistency }, { timeoutMs }, done)
-    const { records } = await this.#track(signal, (done: (read: ReadManyOutcome) => void) =>
+    const start = (done: (read: ReadManyOutcome) => void): (() => void) =>
       this.#context.window.run<ReadManyOutcome>(limits, keys.length * KEY_COST, read, done)
-    )
-    return records
+    return (await this.#shared.pending.track(() => toPromise(signal, start))).records
   }
 
   #transact(
@@ -547,14 +546,10 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     checked: CheckedOptions
   ): Promise<Extract<TransactionOutcome, { ok: true }>> {
     const limits = this.#limitsOf(checked)
-    return this.#track(checked.signal, (done: (outcome: TransactionOutcome) => void) =>
+    return toPromise(checked.signal, (done: (outcome: TransactionOutcome) => void) =>
       this.#writes.transact(request, limits, done)
     )
   }
-
-  /** Like `toPromise`, but makes `close` wait for the operation. */
-  #track: typeof toPromise = (signal, start) =>
-    this.#shared.pending.track(() => toPromise(signal, start))
 
   #call<Kind extends CallKind>(
     operation: CallOf<Kind>,

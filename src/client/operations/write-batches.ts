@@ -1,114 +1,61 @@
+import { assert } from '../../base/platform/assert.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
 import { logOf, placementOf } from '../../base/protocol/cluster/log-placement.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { operationBytes } from '../../base/protocol/commands/command.ts'
 import { WRITE_BATCHES_SINCE } from '../../base/protocol/commands/write-batch.ts'
-import { CODES, type Failure, failure } from '../../base/protocol/errors.ts'
+import type { Failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { DataOperation } from '../../base/protocol/keys/operation.ts'
 import { BATCH_WRITES_MAX, LARGE_WRITE_BYTES } from '../../base/protocol/limits.ts'
-import { NOT_ADMITTED, unknownOutcome } from '../routing/calls/call.ts'
+import { CANCELLED, unknownOutcome, withAdvice } from '../routing/calls/call.ts'
 import { groupOf } from '../routing/calls/transaction-plan.ts'
 import type { CallOutcome, OnOutcome, RequestOptions } from '../routing/calls/types.ts'
+import { reserveMsOf } from '../routing/window/waiting-call.ts'
 import type { BaseContext } from './base-context.ts'
 
 /** With its header and its groups, a batch remains a small command. */
-const SMALL_BYTES_MAX = LARGE_WRITE_BYTES - 512
-/** With less of its timeout left, a write would often end with an unknown outcome. */
-const REMAINING_SHARE_MIN = 1 / 4
+const BYTES_MAX = LARGE_WRITE_BYTES - 512
 /** Timeouts within this factor of each other count as one, the shortest. */
 const TIMEOUT_STEP = 1.02
 
-const CANCELLED = failure('unavailable', 'the call was cancelled')
 const IN_DOUBT = unknownOutcome(CANCELLED.message)
 const NO_REPLY = unknownOutcome('no reply arrived in time')
-const TOO_LATE = failure(
-  'unavailable',
-  `the write, or an earlier one of its key, was not accepted in time. ${CODES.unavailable.advice}`
-)
+const TOO_LATE = withAdvice('unavailable', 'the write was not accepted in time')
 
 export interface SingleWrite {
   readonly operation: DataOperation
   /** A batch has the options of its first write; see `batchNameOf`. */
   readonly options: RequestOptions
-  /** Otherwise its timeout begins again whenever an earlier write of its run gets a result. */
-  readonly hasFixedDeadline?: boolean | undefined
   readonly done: OnOutcome<'mutate'>
+  /** Replaces `done` if it has had no effect, and must wait for an earlier write of its run. */
+  readonly onSkipped?: () => void
 }
 
-/** Consecutive writes of one key. It has at most one request in flight. */
-class Run {
-  readonly members: Member[] = []
-  /** All members before this index have ended. */
-  next = 0
-  group: GroupId = 0
-  /** The end of its first turn, and that of the turn of its latest result. */
-  startedAt: number | undefined
-  progressAt: number | undefined
-  /** Set by a skip, until a write has got a result by itself. */
-  goesAlone = false
-  /** Whether its latest write has got a result. */
-  isAnswered = false
-
-  get lateFailure(): Failure {
-    return this.isAnswered ? NOT_ADMITTED : TOO_LATE
-  }
-
-  get first(): Member | undefined {
-    while (this.members[this.next]?.hasEnded) this.next++
-    return this.members[this.next]
-  }
-}
-
-/** A write, from `send` until it ends. */
-class Member {
+/** A write, from `send` until it ends or is handed back. */
+interface Member {
   readonly write: SingleWrite
-  readonly run: Run
-  batch: Batch | undefined
-  stopTimer: Cancel | undefined
+  readonly run: readonly SingleWrite[]
+  group: GroupId
+  leftMs: number
+  /** Set while its request is in flight. */
+  cancelRequest?: Cancel | undefined
   /** Set if it is cancelled or expires in a batch. It fails with this if the batch omits it. */
-  withdrawal: Failure | undefined
-  hasEnded = false
-
-  constructor(write: SingleWrite, run: Run) {
-    this.write = write
-    this.run = run
-  }
-
-  remainingMs(now: number): number {
-    const since = this.write.hasFixedDeadline ? this.run.startedAt : this.run.progressAt
-    return this.write.options.timeoutMs - (now - (since ?? now))
-  }
-
-  end(outcome: CallOutcome<'mutate'>): void {
-    if (this.hasEnded) return
-    this.hasEnded = true
-    this.stopTimer?.()
-    this.write.done(outcome)
-  }
-
-  expire(): void {
-    this.fail(this.run.lateFailure)
-  }
-
-  fail(failed: Failure): void {
-    this.end({ ok: false, failure: failed })
-  }
+  withdrawal?: Failure
+  hasEnded: boolean
 }
 
 /** The writes of one request. A single one goes as an ordinary command. */
 interface Batch {
-  readonly members: [Member, ...Member[]]
+  readonly members: Member[]
   bytes: number
-  cancel?: Cancel
 }
 
 /** Sends the single writes of one turn to each log in one command; see `WriteBatch`. */
 export class WriteBatches {
   readonly #context: BaseContext
   readonly #map: () => ClusterMap | undefined
-  /** The runs that send their next request at the end of this turn. */
-  #ready: Run[] = []
+  #runs: (readonly Member[])[] = []
 
   /** Without a map, each write is sent by itself. */
   constructor(context: BaseContext, map: () => ClusterMap | undefined) {
@@ -116,155 +63,141 @@ export class WriteBatches {
     this.#map = map
   }
 
+  /** Whether so many writes, with so many `operationBytes`, can share a command. */
+  fits(count: number, bytes: number): boolean {
+    if (count > BATCH_WRITES_MAX || bytes > BYTES_MAX) return false
+    return (this.#map()?.clusterVersion ?? 0) >= WRITE_BATCHES_SINCE
+  }
+
   /**
-   * Makes writes of one key take effect in their order, and returns a function to cancel each. It
-   * calls no `done` before it returns.
+   * Sends a *run*: one write, or consecutive writes of one key that fit into a command. Returns a
+   * function to cancel each, and calls no `done` before that.
    */
-  send(writes: readonly SingleWrite[]): Cancel[] {
-    const run = new Run()
-    this.#schedule(run)
-    let waitMsMax = 0
-    return writes.map((write) => {
-      const member = new Member(write, run)
-      run.members.push(member)
-      // Only a write that earlier ones may outlast needs a timer.
-      const lastsMs = write.hasFixedDeadline ? write.options.timeoutMs : Infinity
-      if (lastsMs < waitMsMax)
-        member.stopTimer = this.#context.timers.after(lastsMs, () => {
-          if (member.batch === undefined) member.expire()
-        })
-      waitMsMax = Math.max(waitMsMax, lastsMs)
-      return () => this.#withdraw(member, CANCELLED, IN_DOUBT)
-    })
+  send(run: readonly SingleWrite[]): Cancel[] {
+    const members = run.map(
+      (write): Member => ({
+        write,
+        run,
+        group: 0,
+        leftMs: write.options.timeoutMs,
+        hasEnded: false
+      })
+    )
+    this.#schedule(members)
+    return members.map((member) => () => this.#withdraw(member, CANCELLED, IN_DOUBT))
   }
 
   /** A batch that may have been applied goes on for its other writes. */
   #withdraw(member: Member, notApplied: Failure, inDoubt: Failure): void {
-    if (member.batch === undefined) return member.fail(notApplied)
+    if (member.cancelRequest === undefined) return fail(member, notApplied)
     member.withdrawal = notApplied
-    member.batch.cancel?.()
-    if (!member.hasEnded) this.#context.timers.soon(() => member.fail(inDoubt))
+    member.cancelRequest()
+    if (!member.hasEnded) this.#context.timers.soon(() => fail(member, inDoubt))
   }
 
-  #schedule(run: Run): void {
-    if (this.#ready.push(run) === 1) this.#context.timers.soon(() => this.#flush())
+  #schedule(run: readonly Member[]): void {
+    if (this.#runs.push(run) === 1) this.#context.timers.soon(() => this.#flush())
   }
 
   #flush(): void {
-    const runs = this.#ready
-    this.#ready = []
-    const now = this.#context.clock.monotonic()
-    const isLone = runs.length === 1 && runs[0]?.members.length === 1
+    const runs = this.#runs
+    this.#runs = []
+    const isLone = runs.length === 1 && runs[0]?.length === 1
     const map = isLone ? undefined : this.#map()
-    const hasBatches = map !== undefined && map.clusterVersion >= WRITE_BATCHES_SINCE
     const open = new Map<string, Batch>()
     for (const run of runs) {
-      run.startedAt ??= now
-      run.progressAt ??= now
-      while (run.first && isTooLate(run.first, now)) run.first.expire()
-      const { first } = run
-      if (first === undefined) continue
-      const bytes = operationBytes(first.write.operation)
-      if (hasBatches && !run.goesAlone && bytes <= SMALL_BYTES_MAX)
-        this.#join(first, open, map, now)
-      else this.#send({ members: [first], bytes }, now)
-    }
-    for (const batch of open.values()) this.#send(batch, now)
-  }
-
-  /**
-   * Adds `first` to an open batch, with as many of its successors as fit. Their timeouts may differ,
-   * or a busy key would take a round trip for each timeout.
-   */
-  #join(first: Member, open: Map<string, Batch>, map: ClusterMap, now: number): void {
-    const { run, write } = first
-    const timeoutMs = first.remainingMs(now)
-    run.group = groupOf(write.operation.key, map.settings.partitions)
-    const placement = placementOf(map, run.group)
-    const log = placement ? logOf(placement) : run.group
-    let joined: Batch | undefined
-    for (const member of run.members.slice(run.next, run.next + BATCH_WRITES_MAX)) {
-      if (isTooLate(member, now)) member.expire()
-      if (member.hasEnded) continue
-      const bytes = operationBytes(member.write.operation)
-      const name = batchNameOf(log, member.write.options, timeoutMs)
+      const bytes = run.reduce((sum, { write }) => sum + operationBytes(write.operation), 0)
+      if (map === undefined || !this.fits(run.length, bytes)) {
+        assert(run.length === 1, 'a run does not fit into a command')
+        this.#send(run)
+        continue
+      }
+      const first = run[0] as Member
+      const group = groupOf(first.write.operation.key, map.settings.partitions)
+      for (const member of run) member.group = group
+      const name = batchNameOf(first, map)
       const batch = open.get(name)
-      const fits = batch !== undefined && hasRoom(batch, bytes)
-      if (joined !== undefined && (batch !== joined || !fits)) return
-      if (fits) {
-        batch.members.push(member)
+      if (batch && this.fits(batch.members.length + run.length, batch.bytes + bytes)) {
+        batch.members.push(...run)
         batch.bytes += bytes
       } else {
-        open.set(name, { members: [member], bytes })
-        if (batch !== undefined) this.#send(batch, now)
+        open.set(name, { members: [...run], bytes })
+        if (batch) this.#send(batch.members)
       }
-      joined = open.get(name)
     }
+    for (const { members } of open.values()) this.#send(members)
   }
 
   /** The request lasts as long as its most patient write, and the others are withdrawn in time. */
-  #send(batch: Batch, now: number): void {
-    const { members } = batch
-    const [{ write, run, hasEnded }] = members
-    const longestMs = members.reduce((ms, member) => Math.max(ms, member.remainingMs(now)), 0)
+  #send(batch: readonly Member[]): void {
+    const { call, clock, timers } = this.#context
+    const members = batch.filter(({ hasEnded }) => !hasEnded)
+    const [first] = members
+    if (first === undefined) return
+    const longestMs = members.reduce((ms, { leftMs }) => Math.max(ms, leftMs), 0)
     let timeoutMs = longestMs
-    const timers: Cancel[] = []
+    const stopTimers: Cancel[] = []
     for (const member of members) {
-      member.batch = batch
-      const ms = member.remainingMs(now)
-      const expire = (): void => this.#withdraw(member, member.run.lateFailure, NO_REPLY)
-      if (ms * TIMEOUT_STEP >= longestMs) timeoutMs = Math.min(timeoutMs, ms)
-      else timers.push(this.#context.timers.after(ms, expire))
+      const expire = (): void => this.#withdraw(member, TOO_LATE, NO_REPLY)
+      if (member.leftMs * TIMEOUT_STEP >= longestMs) timeoutMs = Math.min(timeoutMs, member.leftMs)
+      else stopTimers.push(timers.after(member.leftMs, expire))
     }
-    const done = (outcome: CallOutcome<'mutate' | 'write-batch'>): void => {
-      for (const stop of timers) stop()
-      this.#end(batch, outcome)
-    }
-    if (members.length === 1 && !hasEnded) {
-      const call = { kind: 'mutate', operation: write.operation } as const
-      batch.cancel = this.#context.call(call, { ...write.options, timeoutMs }, done)
+    const { operation, options } = first.write
+    if (members.length === 1) {
+      const done: OnOutcome<'mutate'> = (outcome) => end(first, outcome)
+      first.cancelRequest = call({ kind: 'mutate', operation }, { ...options, timeoutMs }, done)
       return
     }
-    // A callback may have cancelled a write since it joined.
-    const writes = members.map((member) =>
-      member.hasEnded ? undefined : { group: member.run.group, operation: member.write.operation }
+    const writes = members.map(({ group, write }) => ({ group, operation: write.operation }))
+    const sentAt = clock.monotonic()
+    const cancel = call(
+      { kind: 'write-batch', group: first.group, operation: { type: 'write-batch', writes } },
+      { ...options, timeoutMs, outlivesCancel: true },
+      (outcome: CallOutcome<'write-batch'>) => {
+        for (const stop of stopTimers) stop()
+        this.#onOutcome(members, outcome, sentAt)
+      }
     )
-    batch.cancel = this.#context.call(
-      { kind: 'write-batch', group: run.group, operation: { type: 'write-batch', writes } },
-      { ...write.options, timeoutMs, outlivesCancel: true },
-      done
-    )
+    for (const member of members) member.cancelRequest = cancel
   }
 
-  #end({ members }: Batch, outcome: CallOutcome<'mutate' | 'write-batch'>): void {
-    // If a withdrawal has stopped the batch, its other writes go in the next one.
+  /** Of the writes of a run that have had no effect, only the first is sent again. */
+  #onOutcome(members: readonly Member[], outcome: CallOutcome<'write-batch'>, sentAt: number) {
     const isStopped =
       !outcome.ok &&
       outcome.failure.outcome === 'not_applied' &&
       members.some(({ withdrawal }) => withdrawal !== undefined)
+    let repeated: Member | undefined
     for (const [i, member] of members.entries()) {
-      const { run } = member
-      const own = outcome.ok && outcome.kind === 'write-batch' ? outcome.outcomes[i] : outcome
-      member.batch = undefined
-      if (own === undefined || own.ok) run.goesAlone = own === undefined
-      run.isAnswered = own?.ok === true
-      if (own?.ok) run.progressAt = undefined
-      if (own !== undefined && !isStopped) member.end(own)
-      else if (member.withdrawal) member.fail(member.withdrawal)
-      if (members[i + 1]?.run !== run && run.first !== undefined) this.#schedule(run)
+      const own = outcome.ok ? outcome.outcomes[i] : outcome
+      member.cancelRequest = undefined
+      if (own !== undefined && !isStopped) end(member, own)
+      else if (member.withdrawal) fail(member, member.withdrawal)
+      else if (member.run === repeated?.run) member.write.onSkipped?.()
+      else {
+        repeated = member
+        member.leftMs -= this.#context.clock.monotonic() - sentAt
+        if (member.leftMs < reserveMsOf(member.write.options)) fail(member, TOO_LATE)
+        else if (isStopped) this.#schedule([member])
+        // By itself, a skipped write gets its exact wait or error.
+        else this.#context.timers.soon(() => this.#send([member]))
+      }
     }
   }
 }
 
-const isTooLate = (member: Member, now: number): boolean =>
-  member.remainingMs(now) < REMAINING_SHARE_MIN * member.write.options.timeoutMs
+function end(member: Member, outcome: CallOutcome<'mutate'>): void {
+  if (member.hasEnded) return
+  member.hasEnded = true
+  member.write.done(outcome)
+}
 
-const hasRoom = ({ members, bytes }: Batch, moreBytes: number): boolean =>
-  members.length < BATCH_WRITES_MAX && bytes + moreBytes <= SMALL_BYTES_MAX
+const fail = (member: Member, failure: Failure): void => end(member, { ok: false, failure })
 
-/** Equal for the writes that may share a request. */
-function batchNameOf(log: GroupId, options: RequestOptions, timeoutMs: number): string {
-  const { queues = false, principal = '', trace = '' } = options
-  const step = Math.round(Math.log(timeoutMs) / Math.log(TIMEOUT_STEP))
-  return `${log} ${step} ${queues} ${trace} ${principal}`
+/** Equal for the runs that may share a request. The later writes of a run may have any timeout. */
+function batchNameOf({ write, group, leftMs }: Member, map: ClusterMap): string {
+  const { queues = false, principal = '', trace = '' } = write.options
+  const placement = placementOf(map, group)
+  const step = Math.round(Math.log(leftMs) / Math.log(TIMEOUT_STEP))
+  return `${placement ? logOf(placement) : group} ${step} ${queues} ${trace} ${principal}`
 }

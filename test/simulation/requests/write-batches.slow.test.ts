@@ -1,13 +1,16 @@
 import { assert, describe, expect, test } from 'vitest'
+import { WaitGroup } from '../../../src/base/platform/wait-group.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand } from '../../../src/base/protocol/commands/command.ts'
 import { RESULT, type Result } from '../../../src/base/protocol/commands/result.ts'
 import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import { LARGE_WRITE_BYTES } from '../../../src/base/protocol/limits.ts'
-import { type SingleWrite, WriteBatches } from '../../../src/client/operations/write-batches.ts'
+import { WriteOrder } from '../../../src/client/operations/order/write-order.ts'
+import { WriteBatches } from '../../../src/client/operations/write-batches.ts'
 import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../src/client/routing/request-router.ts'
+import type { CallLimits } from '../../../src/client/routing/window/waiting-call.ts'
 import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
 import { ownerRole } from '../../support/server/users.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
@@ -31,14 +34,14 @@ function textOf(outcome: CallOutcome<'mutate'>): string {
   return outcome.result.type === 'counted' ? `${outcome.result.value}` : outcome.result.type
 }
 
-type Limits = Partial<Pick<SingleWrite, 'options' | 'hasFixedDeadline'>>
+type Limits = { readonly options?: CallLimits }
 
 /** Sends runs through a router, and records the requests that they take. */
 class Sender {
   /** The number of writes in each call. */
   readonly sizes: number[] = []
   readonly #cluster: SimulatedCluster
-  readonly #batches: WriteBatches
+  readonly #order: WriteOrder
   #unfinished = 0
 
   constructor(cluster: SimulatedCluster, router: RequestRouter) {
@@ -49,24 +52,20 @@ class Sender {
       return context.call(request, options, done)
     }
     this.#cluster = cluster
-    this.#batches = new WriteBatches({ ...context, call }, () => context.map)
+    const batches = new WriteBatches({ ...context, call }, () => context.map)
+    this.#order = new WriteOrder({ ...context, batches }, new WaitGroup())
   }
 
   /** `results` is filled as the writes end. */
   send(run: readonly (DataOperation & Limits)[]) {
     const results: (string | undefined)[] = run.map(() => undefined)
     this.#unfinished += run.length
-    const cancels = this.#batches.send(
-      run.map(({ options = OPTIONS, hasFixedDeadline, ...operation }, i) => ({
-        operation,
-        options,
-        hasFixedDeadline,
-        done: (outcome) => {
-          expect(results[i]).toBeUndefined()
-          results[i] = textOf(outcome)
-          this.#unfinished--
-        }
-      }))
+    const cancels = run.map(({ options = OPTIONS, ...operation }, i) =>
+      this.#order.mutate(operation, options, (outcome) => {
+        expect(results[i]).toBeUndefined()
+        results[i] = textOf(outcome)
+        this.#unfinished--
+      })
     )
     return { results, cancels }
   }
@@ -184,13 +183,35 @@ test.each([0, 1])('a slow Redis write delays no other partition of a batch (orde
 test('a write behind a slower one fails at its own timeout, and has no effect', () => {
   const { fixture, cluster, sender } = open(3)
   const lower = raiseBarrier(fixture, 'held')
-  const hasty = { ...add('held'), options: { ...OPTIONS, timeoutMs: 200 }, hasFixedDeadline: true }
+  const hasty = { ...add('held'), options: { ...OPTIONS, timeoutMs: 200, hasFixedDeadline: true } }
   const { results } = sender.send([add('held'), hasty, add('held')])
   cluster.run(210)
-  expect(results).toEqual([undefined, 'unavailable', undefined])
+  expect(results).toEqual([undefined, 'overloaded', undefined])
   lower()
   sender.finish()
-  expect(results).toEqual(['1', 'unavailable', '2'])
+  expect(results).toEqual(['1', 'overloaded', '2'])
+})
+
+test.each([0, 100])('the default timeout runs behind a long one, %i ms later', (delayMs) => {
+  const { fixture, cluster, sender } = open(3)
+  const lower = raiseBarrier(fixture, 'held')
+  const options = { ...OPTIONS, timeoutMs: 60_000, hasFixedDeadline: true }
+  const patient = sender.send([{ ...add('held'), options }])
+  if (delayMs > 0) cluster.run(delayMs)
+  const { results } = sender.send([add('held')])
+  const runBesideOthers = (ms: number): void => {
+    for (let passed = 0; passed < ms; passed += 100) {
+      sender.send([add('free')])
+      cluster.run(100)
+    }
+  }
+  runBesideOthers(4_900)
+  expect(results).toEqual([undefined])
+  runBesideOthers(200)
+  expect(results).toEqual(['unavailable'])
+  lower()
+  sender.finish()
+  expect([patient.results, fixture.get('held')]).toEqual([['1'], '1'])
 })
 
 describe('a cancelled write', () => {

@@ -1,6 +1,7 @@
+import { WaitGroup } from '../../../src/base/platform/wait-group.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
-import type { SingleWrite } from '../../../src/client/operations/write-batches.ts'
+import { WriteOrder } from '../../../src/client/operations/order/write-order.ts'
 import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import type { SimulatedClient } from '../../../src/testing/simulation/client.ts'
@@ -115,24 +116,21 @@ export class WriteBatchWorkload implements Workload {
     this.#runs.push(run)
     this.#workers.calls += run.unfinished
     const key = utf8(name)
-    const writes = Array.from({ length: run.unfinished }, (_, i): SingleWrite => {
+    const order = new WriteOrder(routerContext(router), new WaitGroup())
+    for (const i of Array(run.unfinished).keys()) {
       const operation = this.#drawWrite(key)
       const isShort = random.below(20) === 0
+      const timeoutMs = isShort ? SHORT_TIMEOUT_MS : TIMEOUT_MS
       // The process may die before the outcome.
       run.effects.push({ operation, result: 'unknown' })
-      return {
-        operation,
-        options: { timeoutMs: isShort ? SHORT_TIMEOUT_MS : TIMEOUT_MS, queues: true },
-        hasFixedDeadline: isShort,
-        done: (outcome) => {
-          run.unfinished--
-          if (outcome.ok) run.effects[i] = { operation, result: outcome.result }
-          else if (outcome.failure.outcome === 'not_applied') run.effects[i] = undefined
-        }
-      }
-    })
-    for (const cancel of routerContext(router).batches.send(writes))
+      const limits = { timeoutMs, queues: true, hasFixedDeadline: isShort }
+      const cancel = order.mutate(operation, limits, (outcome) => {
+        run.unfinished--
+        if (outcome.ok) run.effects[i] = { operation, result: outcome.result }
+        else if (outcome.failure.outcome === 'not_applied') run.effects[i] = undefined
+      })
       if (random.below(40) === 0) process.timers.after(random.below(DELAY_MS_MAX), cancel)
+    }
   }
 
   #drawWrite(key: Uint8Array): DataOperation {

@@ -58,6 +58,7 @@ export interface Place {
   readonly record: KeyRecord
   readonly queue: KeyQueue
   readonly mode: AccessMode
+  readonly hasWaited: boolean
   isHeld: boolean
   previous: Place | undefined
   next: Place | undefined
@@ -65,8 +66,9 @@ export interface Place {
 
 /** A fair lock with shared holders: a list in the order of arrival, which begins with them. */
 class KeyQueue {
-  /** Whether the last holder got no answer. */
-  isStalled = false
+  /** Since when the key's writes have got no answer, in `Window.sweptMs`. */
+  silentSince = Number.POSITIVE_INFINITY
+  #sent = 0
   #last: Place | undefined
   #firstWaiter: Place | undefined
 
@@ -85,7 +87,16 @@ class KeyQueue {
   add(claim: Claim, record: KeyRecord, mode: AccessMode): Place {
     const previous = this.#last
     const isHeld = this.admits(mode)
-    const place = { claim, record, queue: this, mode, isHeld, previous, next: undefined }
+    const place = {
+      claim,
+      record,
+      queue: this,
+      mode,
+      hasWaited: !isHeld,
+      isHeld,
+      previous,
+      next: undefined
+    }
     if (previous !== undefined) previous.next = place
     if (!isHeld) this.#firstWaiter ??= place
     this.#last = place
@@ -105,6 +116,21 @@ class KeyQueue {
       if (--waiter.claim.missing === 0) granted.push(waiter.claim)
     }
     this.#firstWaiter = waiter
+  }
+
+  onSent(now: number): void {
+    this.#sent++
+    this.silentSince = Math.min(this.silentSince, now)
+  }
+
+  /** A silence goes on, or each write of an unavailable key would take a timeout of its own. */
+  onReturned(isSilent: boolean, now: number): void {
+    this.#sent--
+    if (!isSilent) this.onProgress(now)
+  }
+
+  onProgress(now: number): void {
+    this.silentSince = this.#sent > 0 ? now : Number.POSITIVE_INFINITY
   }
 }
 

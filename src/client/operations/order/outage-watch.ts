@@ -55,12 +55,12 @@ export class OutageWatch {
   mustGiveWay(transaction: Watched): boolean {
     const isLost = (group: GroupId): boolean =>
       this.#seenAt - (this.#leaderlessSince.get(group) ?? this.#seenAt) > FAILOVER_MS
-    const delaysOthers = this.delayedPlaces(transaction).length > 0
+    const delaysOthers = this.#delayedPlaces(transaction).length > 0
     return delaysOthers && this.#groupsOf(transaction).values().some(isLost)
   }
 
   /** Its awaited keys in partitions that have a leader, if another of its partitions has none. */
-  delayedPlaces(transaction: Watched): readonly Place[] {
+  #delayedPlaces(transaction: Watched): readonly Place[] {
     if (!this.#hasOutage || !transaction.places.some(isAwaited)) return NONE
     const groups = this.#groupsOf(transaction)
     const isLeaderless = (group: GroupId): boolean => this.#leaderlessSince.has(group)
@@ -81,10 +81,14 @@ export class OutageWatch {
     this.#stopTimer = timers.after(TICK_MS, this.#tick)
     if (view !== undefined && view !== this.#view) this.#observe(view, clock.monotonic())
     if (!this.#hasOutage) return
-    const delaying = this.#transactions.keys().filter((one) => this.delayedPlaces(one).length > 0)
-    // The writes behind these must not time out first.
-    if (delaying.length > 0) window.onProgress()
-    for (const one of delaying) if (this.mustGiveWay(one)) one.abandon()
+    for (const transaction of this.#transactions.keys()) {
+      // The writes behind it must not time out before it gives way.
+      for (const { queue } of this.#delayedPlaces(transaction)) {
+        queue.onProgress(window.sweptMs)
+        window.onProgress()
+      }
+      if (this.mustGiveWay(transaction)) transaction.abandon()
+    }
   }
 
   #observe(view: ClusterView, now: number): void {

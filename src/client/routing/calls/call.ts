@@ -21,10 +21,11 @@ const EMPTY = new Uint8Array(0)
 const NO_MINIMUM: MinApplied = { applied: 0 }
 
 export const NO_NODES: readonly NodeId[] = []
-export const NOT_ADMITTED = failure(
+export const NOT_ADMITTED = withAdvice(
   'overloaded',
-  `the call was not sent, because too many others are in progress. ${CODES.overloaded.advice}`
+  'the call was not sent, because too many others are in progress'
 )
+export const CANCELLED = failure('unavailable', 'the call was cancelled')
 
 export interface SentRequest {
   readonly id: number
@@ -272,21 +273,20 @@ export function localRejection(code: Reply['code'], message: string, waitMs: num
   }
 }
 
-/**
- * The failure of a cancelled call. It is `unknown_outcome` for a write that may have been applied.
- */
 export function cancelFailure(call: Call): Failure {
-  const reason = 'the call was cancelled'
-  if (mayApply(call)) return unknownOutcome(reason)
-  return failure(isMutation(call) ? 'unavailable' : 'timeout', reason)
+  return interruption(call, isMutation(call) ? CANCELLED : failure('timeout', CANCELLED.message))
 }
+
+/** Returns `failed`, unless the call is a write that may have been applied. */
+export const interruption = (call: Call, failed: Failure): Failure =>
+  mayApply(call) ? unknownOutcome(failed.message) : failed
 
 export function unknownOutcome(problem: string): Failure {
   const message = `${problem}. ${CODES.unknown_outcome.advice}`
   return { ...failure('unknown_outcome', message, 'unknown'), problem }
 }
 
-function withAdvice(code: 'timeout' | 'unavailable', reason: string): Failure {
+export function withAdvice(code: Failure['code'], reason: string): Failure {
   return failure(code, `${reason}. ${CODES[code].advice}`)
 }
 

@@ -110,7 +110,7 @@ export class Lane {
     if (oldest === undefined || !this.hasRoom) return undefined
     const waitedMs = now - oldest.calledAt
     const { hasFixedDeadline, timeoutMs } = oldest.limits
-    const hasTime = !hasFixedDeadline || timeoutMs - waitedMs >= reserveMsOf(oldest)
+    const hasTime = !hasFixedDeadline || timeoutMs - waitedMs >= reserveMsOf(oldest.limits)
     if (hasTime && waitedMs < LONG_WAIT_MS) return oldest
     return hasTime && ++this.#turns % OLDEST_EVERY === 0 ? oldest : this.#newest
   }

@@ -5,7 +5,7 @@ export const RESERVE_MS_MAX = 1_500
 
 export interface CallLimits {
   readonly timeoutMs: number
-  /** Otherwise the timeout does not run while the call waits at a cluster that answers. */
+  /** Otherwise the timeout does not run while the call waits behind calls that get answers. */
   readonly hasFixedDeadline?: boolean
   /** Otherwise the call fails at once if the window is full. */
   readonly queues?: boolean
@@ -17,6 +17,8 @@ export interface CallLimits {
 
 /** The window calls one of these, once, unless the call leaves first. */
 export interface Starter {
+  /** Since when the writes that it waits for have got no answer, in `Window.sweptMs`. */
+  readonly silentSince?: number
   /** `timeoutMs` is the time that is left. */
   start(timeoutMs: number): void
   fail(failure: Failure): void
@@ -27,8 +29,6 @@ export class WaitingCall implements TimerEntry {
   readonly limits: CallLimits
   readonly cost: number
   readonly starter: Starter
-  /** Its owner sets this if it waits for a write that got no answer. Its timeout then runs. */
-  isStalled = false
   /** A call is `held` while it waits for something else than the window. */
   state: 'new' | 'held' | 'queued' | 'running' | 'ended' = 'new'
   calledAt = 0
@@ -50,5 +50,5 @@ export class WaitingCall implements TimerEntry {
  * A call that has waited starts only with this much time left. With less, it would likely waste
  * the work of the nodes, and leave its outcome unknown.
  */
-export const reserveMsOf = ({ limits }: WaitingCall): number =>
-  Math.min(limits.timeoutMs / 2, RESERVE_MS_MAX)
+export const reserveMsOf = ({ timeoutMs }: CallLimits): number =>
+  Math.min(timeoutMs / 2, RESERVE_MS_MAX)

@@ -1,8 +1,8 @@
 import type { Cancel, Clock, TimeDeps, Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { CODES, type Failed, type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { Failed, Failure } from '../../../base/protocol/errors.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import { type Call, NOT_ADMITTED } from '../calls/call.ts'
+import { CANCELLED, type Call, NOT_ADMITTED, withAdvice } from '../calls/call.ts'
 import { LARGE_COST } from '../calls/cost.ts'
 import { TimerQueue } from '../calls/timer-queue.ts'
 import { Lane } from './lane.ts'
@@ -15,11 +15,10 @@ const OUTAGE_MS = 500
 const WAITING_BYTES_MAX = 1024 * 1024 * 1024
 const RECORD_BYTES = 4 * 1024
 
-const UNANSWERED = failure(
+const UNANSWERED = withAdvice(
   'unavailable',
-  `the call was not sent, because earlier calls got no answer in time. ${CODES.unavailable.advice}`
+  'the call was not sent, because earlier calls got no answer in time'
 )
-const CANCELLED = failure('unavailable', 'the call was cancelled')
 
 /**
  * Admits as many whole operations as the cluster answers promptly. The others wait, as small
@@ -28,13 +27,14 @@ const CANCELLED = failure('unavailable', 'the call was cancelled')
 export class Window {
   readonly clock: Clock
   readonly timers: Timers
+  /** A clock for silences. It runs only while calls wait, and a blocked event loop adds little. */
+  sweptMs = 0
   readonly #small = new Lane(100)
   readonly #large = new Lane(1_000)
   /** The held and the queued calls, by the earliest time at which they can expire. */
   readonly #waiting = new TimerQueue<WaitingCall>()
   #waitingBytes = 0
-  /** For how long calls have waited without any success. A blocked event loop adds little. */
-  #silentMs = 0
+  #silentSince = 0
   #isRefused = false
   #stopSweep: Cancel | undefined
   #isStartDue = false
@@ -66,15 +66,16 @@ export class Window {
     return () => (call.state === 'queued' ? this.cancel(call) : cancel?.())
   }
 
-  /** Watches the time of a call that waits for something else, and will `enter` afterwards. */
+  /** Watches the time of a call that waits, or waits again, for something else. It then enters. */
   hold(call: WaitingCall): void {
-    if (call.state !== 'new') return
-    if (this.#waitingBytes >= WAITING_BYTES_MAX) return this.#fail(call, NOT_ADMITTED)
+    const now = this.clock.monotonic()
+    if (call.state === 'running') this.leave(call)
+    else if (this.#waitingBytes >= WAITING_BYTES_MAX) return this.#fail(call, NOT_ADMITTED)
+    else call.calledAt = now
     call.state = 'held'
-    call.calledAt = this.clock.monotonic()
     this.#waitingBytes += Math.max(RECORD_BYTES, call.cost)
     this.#waiting.set(call, call.calledAt + call.limits.timeoutMs)
-    if (this.#stopSweep === undefined) this.#sweepLater(call.calledAt)
+    if (this.#stopSweep === undefined) this.#sweepLater(now)
   }
 
   /** Starts the call now, or when it has its turn. */
@@ -84,7 +85,7 @@ export class Window {
     if ((lane.hasRoom && !lane.hasQueue) || call.limits.isNested) return this.admit(call)
     if (!call.limits.queues) return this.#fail(call, NOT_ADMITTED)
     probe('routing: a call waits for the window')
-    this.hold(call)
+    if (call.state === 'new') this.hold(call)
     if (call.state !== 'held') return
     call.state = 'queued'
     lane.enqueue(call)
@@ -97,7 +98,7 @@ export class Window {
     let { timeoutMs } = call.limits
     if (call.state !== 'new') {
       timeoutMs = this.#remainingMs(call, this.clock.monotonic())
-      if (timeoutMs < reserveMsOf(call)) return this.#expire(call)
+      if (timeoutMs < reserveMsOf(call.limits)) return this.#expire(call)
       timeoutMs = Math.ceil(timeoutMs)
       this.leave(call)
     }
@@ -130,7 +131,7 @@ export class Window {
   close(reason: Failure, graceMs: number): void {
     const take = () => this.#waiting.take(Number.POSITIVE_INFINITY)
     for (let call = take(); call !== undefined; call = take()) {
-      if (call.state === 'queued' && graceMs >= reserveMsOf(call)) this.admit(call)
+      if (call.state === 'queued' && graceMs >= reserveMsOf(call.limits)) this.admit(call)
       else this.#fail(call, reason)
     }
     this.#stopSweep?.()
@@ -139,7 +140,7 @@ export class Window {
 
   onReply(call: Call, node: NodeId, now: number): void {
     const lane = this.#laneOf(call)
-    this.#silentMs = 0
+    this.#silentSince = this.sweptMs
     this.#isRefused = false
     lane.size.onReply(call, node, now)
     lane.advance(now)
@@ -147,7 +148,7 @@ export class Window {
 
   /** The cluster answers, although the running calls get no replies from some partitions. */
   onProgress(): void {
-    this.#silentMs = 0
+    this.#silentSince = this.sweptMs
   }
 
   /** A refusal that concerns one partition or one user says nothing about the room for others. */
@@ -165,11 +166,16 @@ export class Window {
     return cost < LARGE_COST ? this.#small : this.#large
   }
 
-  /** The one rule for time. */
-  #remainingMs({ limits, calledAt, isStalled }: WaitingCall, now: number): number {
-    const waitedMs = now - calledAt
-    const isRunning = limits.hasFixedDeadline || isStalled
-    return limits.timeoutMs - (isRunning ? waitedMs : Math.min(waitedMs, this.#silentMs))
+  /** The one rule for time: a timeout that the caller gives always runs, the default in silence. */
+  #remainingMs(call: WaitingCall, now: number): number {
+    const { hasFixedDeadline, timeoutMs } = call.limits
+    const waitedMs = now - call.calledAt
+    return timeoutMs - (hasFixedDeadline ? waitedMs : Math.min(waitedMs, this.#silentMsOf(call)))
+  }
+
+  /** For how long the cluster, or a key that the call waits for, has given no answer. */
+  #silentMsOf({ starter }: WaitingCall): number {
+    return this.sweptMs - Math.min(this.#silentSince, starter.silentSince ?? this.#silentSince)
   }
 
   #startSoon(): void {
@@ -191,11 +197,11 @@ export class Window {
   #sweepLater(since: number): void {
     this.#stopSweep = this.timers.after(SWEEP_MS, () => {
       const now = this.clock.monotonic()
-      this.#silentMs += Math.min(now - since, 2 * SWEEP_MS)
+      this.sweptMs += Math.min(now - since, 2 * SWEEP_MS)
       this.#sweep(now)
       this.#stopSweep = undefined
       if (this.#waitingBytes > 0) this.#sweepLater(now)
-      else this.#silentMs = 0
+      else this.onProgress()
     })
   }
 
@@ -211,15 +217,14 @@ export class Window {
         continue
       }
       // An outage is no overload, and may end within the timeout.
-      if (this.#silentMs < OUTAGE_MS) shedding?.onRefusal(call)
+      if (this.#silentMsOf(call) < OUTAGE_MS) shedding?.onRefusal(call)
       this.#expire(call)
     }
   }
 
   #expire(call: WaitingCall): void {
-    const isSilent =
-      this.#silentMs >= Math.max(OUTAGE_MS, call.limits.timeoutMs / 2) && !this.#isRefused
-    this.#fail(call, isSilent || call.isStalled ? UNANSWERED : NOT_ADMITTED)
+    const isSilent = this.#silentMsOf(call) >= Math.max(OUTAGE_MS, call.limits.timeoutMs / 2)
+    this.#fail(call, isSilent && !this.#isRefused ? UNANSWERED : NOT_ADMITTED)
   }
 
   #fail(call: WaitingCall, failed: Failure): void {

@@ -303,19 +303,20 @@ test('a cancelled call is never started', () => {
   expect(model.codes).toEqual({ ok: 1_024, unavailable: 1 })
 })
 
-test('the default timeout of a held call runs only once it is stalled', () => {
+test('the default timeout of a held call runs only while its key is silent', () => {
   const model = new Model(10_000)
   const codes: string[] = []
-  const call = new WaitingCall(DEFAULT, KEY_COST, {
+  const starter = {
+    silentSince: Number.POSITIVE_INFINITY,
     start: () => codes.push('started'),
-    fail: ({ code }) => codes.push(code)
-  })
-  model.window.hold(call)
+    fail: ({ code }: Failure) => codes.push(code)
+  }
+  model.window.hold(new WaitingCall(DEFAULT, KEY_COST, starter))
   model.offer(100, 8_000)
+  starter.silentSince = model.window.sweptMs
+  model.offer(100, 4_900)
   expect(codes).toEqual([])
-  call.isStalled = true
-  model.window.enter(call)
-  model.run(100)
+  model.offer(100, 200)
   expect(codes).toEqual(['unavailable'])
 })
 
