@@ -1,10 +1,8 @@
 import type { WaitGroup } from '../base/platform/wait-group.ts'
 import type { Failure } from '../base/protocol/errors.ts'
 import type { LockManager } from './operations/locks/lock-manager.ts'
-import type { RequestRouter } from './routing/request-router.ts'
+import { CLOSE_GRACE_MS, type RequestRouter } from './routing/request-router.ts'
 
-/** Operations still running this long after `close` are cancelled. */
-const CLOSE_GRACE_MS = 5_000
 /**
  * The final part of the grace period, reserved for releasing locks. Both are fixed, so that a
  * program exits on time. An unreleased lock expires.
@@ -13,7 +11,7 @@ const LOCK_RELEASE_MS = 1_000
 
 interface CloseDeps {
   readonly context: Pick<RequestRouter, 'clock' | 'timers'>
-  readonly backend: Pick<RequestRouter, 'close'>
+  readonly backend: Pick<RequestRouter, 'close'> & Partial<Pick<RequestRouter, 'beginClose'>>
   readonly pending: WaitGroup
   readonly locks: LockManager
 }
@@ -28,6 +26,7 @@ export function closeGracefully(
 ): Promise<void> {
   const { clock, timers } = context
   const deadline = clock.monotonic() + CLOSE_GRACE_MS
+  backend.beginClose?.(CLOSE_GRACE_MS)
   locks.beginClose(reason)
   return new Promise((resolve) => {
     const done = (): void => {

@@ -35,16 +35,8 @@ export interface CheckedOptions {
 /** `checkIncrement` and `checkExpiry` check the options that are not in CheckedOptions. */
 export type OptionName = keyof CheckedOptions | 'ttl' | 'keepTtl' | 'min' | 'max'
 
-const NO_OPTIONS: CheckedOptions = {
-  signal: undefined,
-  timeout: undefined,
-  consistency: undefined,
-  ifRevision: undefined,
-  fence: undefined,
-  lease: undefined,
-  retryOverloaded: undefined,
-  allowLowDisk: undefined
-}
+const CONSISTENCIES: readonly unknown[] = [undefined, 'strong', 'session', 'eventual']
+const NO_OPTIONS = checkOptions({}, [])
 
 /** V8 keeps an array of this size in its heap, whereas TextEncoder allocates a native buffer. */
 const SHORT_ASCII = /^[ -~]{0,64}$/
@@ -210,17 +202,9 @@ export function checkTimeout(timeout: unknown): number | undefined {
 }
 
 export function checkConsistency(consistency: unknown): Consistency | undefined {
-  switch (consistency) {
-    case undefined:
-    case 'strong':
-    case 'session':
-    case 'eventual':
-      return consistency
-    default:
-      throw invalid(
-        `consistency must be strong, session or eventual, not ${describeArgument(consistency)}`
-      )
-  }
+  if (CONSISTENCIES.includes(consistency)) return consistency as Consistency | undefined
+  const given = describeArgument(consistency)
+  throw invalid(`consistency must be strong, session or eventual, not ${given}`)
 }
 
 export function checkSignal(signal: unknown): AbortSignal | undefined {
@@ -284,7 +268,5 @@ export function groupsOf({ span, prefix }: KeyRange, partitions: number): readon
   if (span.end !== undefined && compareBytes(span.start, span.end) >= 0) return []
   const single = partitionOfPrefix(prefix, partitions)
   if (single !== undefined) return [groupOfPartition(single)]
-  const groups: GroupId[] = []
-  while (groups.length < partitions) groups.push(groupOfPartition(groups.length))
-  return groups
+  return Array.from({ length: partitions }, (_, partition) => groupOfPartition(partition))
 }

@@ -4,9 +4,8 @@ import { TIMEOUT_MS_MAX, transferMsMax } from '../../base/protocol/limits.ts'
 import { type Call, deadlineFailure, type GroupRoute, mayApply } from './calls/call.ts'
 import { OVERLOADED_TIMEOUTS_MAX } from './calls/retry.ts'
 import type { CallKind } from './calls/types.ts'
-import type { Dispatcher } from './dispatch.ts'
+import type { Routing } from './dispatch.ts'
 import { SILENCE_MS } from './links/link-speeds.ts'
-import type { RouterDeps } from './map-refresh.ts'
 
 /** The timeouts of these polls are not the caller's. They only detect a node that has failed. */
 export const POLLS: ReadonlySet<CallKind> = new Set(['watch', 'await-keys', 'await-jobs'])
@@ -14,50 +13,37 @@ export const POLLS: ReadonlySet<CallKind> = new Set(['watch', 'await-keys', 'awa
 const OUTCOME_TIMEOUT_MS = 10_000
 
 /** Fails a call at its deadline, unless it is a poll or has a `waiter`, which no user times. */
-export class Timeouts {
-  readonly #deps: RouterDeps
-  readonly #dispatcher: Dispatcher
+export function onDeadline(routing: Routing, call: Call, problem: string, now: number): void {
+  const { dispatcher } = routing
+  const isAwaited = call.options.waiter?.isAbandoned === false && mayApply(call)
+  const isOverdue = isAwaited && call.overloadedTimeouts !== undefined
+  if ((isOverdue || POLLS.has(call.operation.kind)) && isReplyArriving(routing, call, now)) {
+    call.deadline = now + SILENCE_MS
+    dispatcher.wakeAt(call, call.wakeAt)
+  } else if (isAwaited && (call.overloadedTimeouts ?? 0) < OVERLOADED_TIMEOUTS_MAX)
+    askForOutcome(routing, call, now)
+  else dispatcher.fail(call, deadlineFailure(call, problem), now)
+}
 
-  constructor(deps: RouterDeps, dispatcher: Dispatcher) {
-    this.#deps = deps
-    this.#dispatcher = dispatcher
-  }
+const isReplyArriving = ({ links }: Routing, { copies }: Call, now: number): boolean =>
+  copies.some((it) => links.isReceiving(it, now - SILENCE_MS) && now - it.sentAt < TIMEOUT_MS_MAX)
 
-  onDeadline(call: Call, connectionProblem: string, now: number): void {
-    const isAwaited = call.options.waiter?.isAbandoned === false && mayApply(call)
-    const isOverdue = isAwaited && call.overloadedTimeouts !== undefined
-    if ((isOverdue || POLLS.has(call.operation.kind)) && this.#isReplyArriving(call, now)) {
-      call.deadline = now + SILENCE_MS
-      this.#dispatcher.wakeAt(call, call.wakeAt)
-    } else if (isAwaited && (call.overloadedTimeouts ?? 0) < OVERLOADED_TIMEOUTS_MAX)
-      this.#askForOutcome(call, call.route as GroupRoute, now)
-    else this.#dispatcher.fail(call, deadlineFailure(call, connectionProblem), now)
+/** The earlier requests count as lost, because nodes drop an expired request without a reply. */
+function askForOutcome({ requests, dispatcher }: Routing, call: Call, now: number): void {
+  const { body, ticket } = call
+  assert(body !== undefined, 'a write in doubt was never sent')
+  const isOverloaded = call.rejection?.code === 'overloaded'
+  call.overloadedTimeouts = isOverloaded ? (call.overloadedTimeouts ?? 0) + 1 : 0
+  call.rejection = undefined
+  const operation = call.options.waiter?.withdraw?.()
+  call.body = operation === undefined ? body : encodeCommand({ ...decodeCommand(body), operation })
+  call.deadline = now + OUTCOME_TIMEOUT_MS + transferMsMax(call.body.length)
+  // The write's groups, of which some may be healthy, keep all later results of its session.
+  if (ticket !== undefined) dispatcher.numbering.retire(ticket.session, now)
+  for (const copy of call.copies) {
+    requests.forget(copy)
+    dispatcher.dropCopy(call, copy)
   }
-
-  #isReplyArriving({ copies }: Call, now: number): boolean {
-    return copies.some(
-      (it) => this.#deps.links.isReceiving(it, now - SILENCE_MS) && now - it.sentAt < TIMEOUT_MS_MAX
-    )
-  }
-
-  /** The earlier requests count as lost, because nodes drop an expired request without a reply. */
-  #askForOutcome(call: Call, route: GroupRoute, now: number): void {
-    const { body, ticket } = call
-    assert(body !== undefined, 'a write in doubt was never sent')
-    const isOverloaded = call.rejection?.code === 'overloaded'
-    call.overloadedTimeouts = isOverloaded ? (call.overloadedTimeouts ?? 0) + 1 : 0
-    call.rejection = undefined
-    const operation = call.options.waiter?.withdraw?.()
-    call.body =
-      operation === undefined ? body : encodeCommand({ ...decodeCommand(body), operation })
-    call.deadline = now + OUTCOME_TIMEOUT_MS + transferMsMax(call.body.length)
-    // The write's groups, of which some may be healthy, keep all later results of its session.
-    if (ticket !== undefined) this.#dispatcher.numbering.retire(ticket.session, now)
-    for (const copy of call.copies) {
-      this.#deps.requests.forget(copy)
-      this.#dispatcher.dropCopy(call, route, copy)
-    }
-    call.inDoubt = true
-    this.#dispatcher.send(call, route, now)
-  }
+  call.inDoubt = true
+  dispatcher.send(call, call.route as GroupRoute, now)
 }

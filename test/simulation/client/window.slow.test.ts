@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { expect, test } from 'vitest'
 import type { KeyMeshError } from '../../../src/client/index.ts'
-import { ONE_NODE, type Program, runProgram } from '../../support/simulation/program.ts'
+import { keyIn, ONE_NODE, type Program, runProgram } from '../../support/simulation/program.ts'
 
 // Each test makes more calls at once than the window admits.
 
@@ -90,10 +90,10 @@ test('an aborted callback that waits never runs, and close waits for the others'
   })
 })
 
-test('a close that cannot wait for a whole burst leaves no outcome unknown', async () => {
+test.each([200, 900])('a close amid a burst leaves no outcome unknown: %i ms', async (delayMs) => {
   await run('close', async ({ clients: [kv], cluster }) => {
-    await kv.put('warm', 0)
-    cluster.network.delay = () => 200
+    await kv.batch([0, 1, 2, 3].map((partition) => ({ delete: keyIn(partition, 'warm') })))
+    cluster.network.delay = () => delayMs
     const ends = all(4 * MANY, (i) =>
       kv.batch([{ put: `k${i}`, value: i }]).then(
         () => 'ok',

@@ -1,4 +1,3 @@
-import type { Random } from '../../../base/platform/random.ts'
 import { decodeSources, encodeSourcesQuery } from '../../../base/protocol/backup/query.ts'
 import { LOCK_ENTRY_ID, LOCK_NAME, LOCK_VIEW } from '../../../base/protocol/commands/lock.ts'
 import {
@@ -13,17 +12,7 @@ import { encodeMergedScan } from '../../../base/protocol/reads/merged-scan.ts'
 import { SCAN_REQUEST } from '../../../base/protocol/reads/scan.ts'
 import { decodeWatchResponse, POSITION } from '../../../base/protocol/reads/watch.ts'
 import { type Call, type CallRule, consistencyOf, NO_NODES } from './call.ts'
-import {
-  COMMAND,
-  decoded,
-  HEDGE_MS,
-  NEVER,
-  ownBody,
-  ownGroup,
-  ownKey,
-  raw,
-  read
-} from './call-rules.ts'
+import { COMMAND, decoded, HEDGE_MS, NEVER, raw, read } from './call-rules.ts'
 import { costOfCall } from './cost.ts'
 import { INTERNAL_CALLS } from './internal-calls.ts'
 import {
@@ -44,7 +33,7 @@ const FOLLOWER_GET_HEDGE_MS = 200
 
 export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   ...INTERNAL_CALLS,
-  get: { ...read('get', FOLLOWER_GET_HEDGE_MS), target: ownKey, encode: ownKey, decode: readGet },
+  get: { ...read('get', FOLLOWER_GET_HEDGE_MS), encode: ({ key }) => key, decode: readGet },
   'get-many': {
     ...read('get-many'),
     target: ({ keys }) => keys[0] ?? SYSTEM_GROUP,
@@ -55,14 +44,13 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   // may, and hedging would double the load.
   scan: {
     ...read('scan'),
-    load: 'scan',
-    target: ownGroup,
+    isScan: true,
     encode: ({ scan }) => SCAN_REQUEST.encode(scan),
     decode: readScan
   },
   'merged-scan': {
     ...read('merged-scan'),
-    load: 'scan',
+    isScan: true,
     target: ({ groups }) => groups[0]?.group ?? SYSTEM_GROUP,
     encode: encodeMergedScan,
     decode: readMergedScan
@@ -73,13 +61,11 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   'mutate-lock': { ...COMMAND, decode: readLock },
   'lock-view': {
     ...read('lock'),
-    target: ownKey,
     encode: LOCK_NAME.encode,
     decode: decoded('lock-view', (body) => ({ view: LOCK_VIEW.decode(body) }))
   },
   'await-grant': {
     ...read('await-grant', NEVER),
-    target: ownKey,
     encode: LOCK_ENTRY_ID.encode,
     decode: decoded('await-grant', (body) => ({ result: readWaitEnd(body) }))
   },
@@ -92,7 +78,6 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   'await-map': { ...read('map'), decode: raw('await-map') },
   'lock-set': {
     ...read('lock-set'),
-    target: ownGroup,
     encode: ({ request }) => PESSIMISTIC_LOCK_REQUEST.encode(request),
     decode: decoded('lock-set', (body) => ({
       status: body.length === 0 ? undefined : PESSIMISTIC_LOCK_STATUS.decode(body)
@@ -100,34 +85,30 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   },
   watch: {
     ...read('watch', NEVER),
-    target: ownGroup,
     encode: ({ query }) => query,
     decode: ({ body }) => ({ ok: true, kind: 'watch', pages: decodeWatchResponse(body) })
   },
   position: {
     ...read('position'),
-    target: ownGroup,
     decode: decoded('position', (body) => ({ position: POSITION.decode(body) }))
   },
   'history-range': {
     ...read('history-range'),
-    target: ownGroup,
     decode: decoded('history-range', (body) => ({ range: HISTORY_RANGE.decode(body) }))
   },
   'restore-sources': {
     ...read('backup'),
-    target: ownGroup,
     encode: encodeSourcesQuery,
     decode: decoded('restore-sources', (body) => ({ clusters: decodeSources(body) }))
   },
-  evaluate: { ...read('evaluate'), target: ownGroup, encode: ownBody, decode: raw('evaluate') }
+  evaluate: { ...read('evaluate'), decode: raw('evaluate') }
 }
 
 export function newCall(
   operation: CallOperation,
   options: RequestOptions,
   done: Call['done'],
-  { now, random }: { readonly now: number; readonly random: Random }
+  now: number
 ): Call {
   const rule = CALLS[operation.kind] as CallRule<CallKind>
   const needsLeader = !('node' in operation) && consistencyOf(operation) === 'strong'
@@ -156,7 +137,6 @@ export function newCall(
     attempt: 0,
     rejection: undefined,
     hedgeMs: needsLeader ? Math.max(HEDGE_MS, rule.hedgeMs) : rule.hedgeMs,
-    randomOffset: needsLeader ? 0 : random.below(0x1_0000),
     rejectedBy: NO_NODES
   }
 }

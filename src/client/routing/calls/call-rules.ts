@@ -1,5 +1,6 @@
 // The parts from which the rules of calls are built.
 
+import { NO_BYTES } from '../../../base/protocol/bytes.ts'
 import type { Operation } from '../../../base/protocol/commands/command.ts'
 import { keyOf } from '../../../base/protocol/commands/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -12,24 +13,26 @@ import type { CallKind } from './types.ts'
 export const HEDGE_MS = ELECTION_MS
 /** For long polls, and for calls that name their node. */
 export const NEVER = Number.POSITIVE_INFINITY
-const EMPTY = new Uint8Array(0)
 
-export const ownGroup = ({ group }: { readonly group: GroupId }): GroupId => group
-export const ownKey = ({ key }: { readonly key: Uint8Array }): Uint8Array => key
-export const ownBody = ({ body }: { readonly body: Uint8Array }): Uint8Array => body
+interface Query {
+  readonly kind: CallKind
+  readonly group?: GroupId | undefined
+  readonly key?: Uint8Array
+  readonly body?: Uint8Array
+}
 
 export const COMMAND = {
   request: 'mutate',
-  load: 'mutate',
   hedgeMs: HEDGE_MS,
   target: (call: { readonly operation: Operation; readonly group?: GroupId | undefined }) =>
     call.group ?? keyOf(call.operation) ?? SYSTEM_GROUP,
   encode: () => undefined
 } as const
 
-/** The usual rule of a read. Without further fields, it asks the system group and has no body. */
+/** The usual rule of a read: its `body` goes to its `group`, its key's, or the system group. */
 export function read(request: RequestKind, hedgeMs = HEDGE_MS) {
-  return { request, load: 'get', hedgeMs, target: () => SYSTEM_GROUP, encode: () => EMPTY } as const
+  const target = ({ group, key }: Query) => group ?? key ?? SYSTEM_GROUP
+  return { request, hedgeMs, target, encode: ({ body }: Query) => body ?? NO_BYTES }
 }
 
 export function decoded<Kind extends CallKind, Fields>(
@@ -40,7 +43,4 @@ export function decoded<Kind extends CallKind, Fields>(
     ({ ok: true, kind, group, applied, ...decode(body) }) as const
 }
 
-export function raw<Kind extends CallKind>(kind: Kind) {
-  return ({ body, applied }: Reply, { group }: GroupRoute) =>
-    ({ ok: true, kind, body, group, applied }) as const
-}
+export const raw = <Kind extends CallKind>(kind: Kind) => decoded(kind, (body) => ({ body }))

@@ -1,3 +1,4 @@
+import { NO_BYTES } from '../../../base/protocol/bytes.ts'
 import { operationBytes } from '../../../base/protocol/commands/command.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId, NodeId } from '../../../base/protocol/ids.ts'
@@ -17,7 +18,6 @@ import type {
   RequestOptions
 } from './types.ts'
 
-const EMPTY = new Uint8Array(0)
 const NO_MINIMUM: MinApplied = { applied: 0 }
 
 export const NO_NODES: readonly NodeId[] = []
@@ -25,6 +25,7 @@ export const NOT_ADMITTED = withAdvice(
   'overloaded',
   'the call was not sent, because too many others are in progress'
 )
+export const CLOSED = failure('closed', 'this client was closed; open another one')
 export const CANCELLED = failure('unavailable', 'the call was cancelled')
 
 export interface SentRequest {
@@ -79,8 +80,6 @@ export interface Call extends TimerEntry {
   rejection: Reply | undefined
   /** After this time without a reply, the request is also sent to another node. */
   hedgeMs: number
-  /** Spreads follower reads over replicas with equal latency. */
-  readonly randomOffset: number
   /** The replicas that have rejected this read since its last back-off. */
   rejectedBy: readonly NodeId[]
 }
@@ -134,18 +133,14 @@ export interface Fetch extends TimerEntry {
   isWaiting: boolean
   /** No call needs the result yet, so the fetch is not retried. */
   isPrefetch: boolean
-  /** Whether its next request is accompanied by prefetches for the other groups of the log. */
-  prefetchesLog: boolean
   attempt: number
 }
-
-/** Nodes limit each of these kinds of request separately. */
-export type LoadClass = 'get' | 'mutate' | 'large' | 'scan'
 
 /** How the router handles one kind of call. */
 export interface CallRule<Kind extends CallKind> {
   readonly request: RequestKind
-  readonly load: LoadClass
+  /** Nodes limit scans apart from other requests. */
+  readonly isScan?: true
   /** How long to wait for a reply before the request is also sent to another node. */
   readonly hedgeMs: number
   /** The group that serves the call, or one of its keys. A transaction has a plan instead. */
@@ -162,20 +157,19 @@ export interface CallRule<Kind extends CallKind> {
 }
 
 export function isMutation({ rule }: Call): boolean {
-  return rule.load === 'mutate'
+  return rule.request === 'mutate'
 }
 
 /** A node that rejects large writes still accepts small ones. */
-export function loadOf(call: Call): LoadClass {
-  return isMutation(call) && commandBytes(call) >= LARGE_WRITE_BYTES ? 'large' : call.rule.load
-}
+export const isLargeWrite = (call: Call): boolean =>
+  isMutation(call) && commandBytes(call) >= LARGE_WRITE_BYTES
 
 /**
  * Whether the call is repeated after `overloaded`. A large write always is, because failing it
  * would only make an HTTP caller upload it again.
  */
 export function retriesOverload(call: Call): boolean {
-  return call.options.queues || (call.operation.kind === 'mutate' && loadOf(call) === 'large')
+  return call.options.queues || (call.operation.kind === 'mutate' && isLargeWrite(call))
 }
 
 function commandBytes({ body, operation, plan }: Call): number {
@@ -230,12 +224,8 @@ export function deadlineFailure(call: Call, problem: string): Failure {
   const last = describeLastError(call, problem)
   if (mayApply(call)) return unknownOutcome(`no reply arrived ${within}${last}`)
   if (call.state === 'held') return NOT_ADMITTED
-  if (call.rejection?.code === 'overloaded') {
-    return {
-      ...failure('overloaded', `the request was not accepted ${within}${last}`),
-      ...retryAfter(call.rejection)
-    }
-  }
+  if (call.rejection?.code === 'overloaded')
+    return overloaded(`the request was not accepted ${within}${last}`, call.rejection)
   const isUnanswered = call.copies.length > 0 && call.rejection === undefined
   if (isUnanswered) return withAdvice('timeout', `no reply arrived ${within}`)
   return withAdvice('unavailable', `no node could serve the request ${within}${last}`)
@@ -255,7 +245,7 @@ export function rejectionFailure(call: Call, reply: Reply): Failure {
   if (rejectionReasonOf(reply) === 'sealed') return { ...failed, isReadOnly: true }
   if (code === 'unauthenticated' && reply.body.length > 0)
     return { ...failed, replacement: new Uint8Array(reply.body) }
-  return code === 'overloaded' ? { ...failed, ...retryAfter(reply) } : failed
+  return code === 'overloaded' ? overloaded(failed.message, reply) : failed
 }
 
 /** A synthetic reply to a request that was not sent. */
@@ -269,7 +259,7 @@ export function localRejection(code: Reply['code'], message: string, waitMs: num
     leader: '',
     epoch: 0,
     waitMs: Math.ceil(waitMs),
-    body: EMPTY
+    body: NO_BYTES
   }
 }
 
@@ -297,6 +287,6 @@ function describeLastError(call: Call, problem: string): string {
   return ` (last error: ${code}${message === '' ? '' : `, ${message}`})`
 }
 
-function retryAfter(reply: Reply): { retryAfterMs?: number } {
-  return reply.waitMs > 0 ? { retryAfterMs: reply.waitMs } : {}
+function overloaded(message: string, { waitMs }: Reply): Failure {
+  return { ...failure('overloaded', message), ...(waitMs > 0 && { retryAfterMs: waitMs }) }
 }

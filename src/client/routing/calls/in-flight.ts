@@ -120,7 +120,7 @@ export class InFlightRequests {
   #shareOf({ options, rule, cost, route }: Call, node: NodeId): Share | undefined {
     if (!options.queues || options.isUrgent) return undefined
     const { small, large, scans } = this.#rooms
-    const rooms = rule.load === 'scan' ? scans : cost < LARGE_COST ? small : large
+    const rooms = rule.isScan ? scans : cost < LARGE_COST ? small : large
     let room = rooms.get(node)
     if (room === undefined) {
       room = { weight: 0, shares: [] }

@@ -7,10 +7,14 @@ export const FIND_LEADER_MS = 150
 /** A refused call needs this share of its timeout for another attempt, up to RETRY_MS_MAX. */
 const RETRY_SHARE = 1 / 10
 const RETRY_MS_MAX = 1_000
+/** While the client closes, a write needs time for two replies, or for one plus this. */
+const CLOSE_MARGIN_MS = 1_000
 
 /** How long the latest replies took, and what follows from that for the next request. */
 export class ReplyTimes {
   refusalMs = 0
+  /** When a closing client cancels the calls that are still running. */
+  closesAt = Number.POSITIVE_INFINITY
   readonly #latestMs: Partial<Record<CallKind, number>> = {}
   /** The shorter of the last two, because a single reply may have waited for a lock. */
   readonly #usualMs: Partial<Record<CallKind, number>> = {}
@@ -21,10 +25,20 @@ export class ReplyTimes {
   }
 
   /** A leader's reply is overdue after twice its usual time, which load or distance may raise. */
-  hedgeMsOf({ needsLeader, copies, hedgeMs, operation }: Call, roundTripMs: number): number {
+  hedgeMsOf(call: Call, links: { readonly roundTripMs: number }): number {
+    const { needsLeader, copies, hedgeMs, operation } = call
     if (!needsLeader || copies.length === 0 || hedgeMs === NEVER) return hedgeMs
-    const usualMs = this.#latestMs[operation.kind] ?? roundTripMs
+    const usualMs = this.#latestMs[operation.kind] ?? links.roundTripMs
     return Math.min(HEDGE_MS, Math.max(FIND_LEADER_MS, 2 * usualMs))
+  }
+
+  /** Whether `close` would likely cancel the write in flight. A lock is worth that risk. */
+  outlastsClose(call: Call, now: number): boolean {
+    if (this.closesAt === NEVER || !isMutation(call) || mayApply(call)) return false
+    const { kind } = call.operation
+    const replyMs = this.#usualMs[kind] || (this.#latestMs[kind] ?? 0)
+    const neededMs = replyMs + Math.min(replyMs, CLOSE_MARGIN_MS)
+    return kind !== 'mutate-lock' && now + neededMs > this.closesAt
   }
 
   /**

@@ -22,7 +22,7 @@ import {
   isKnownExpired,
   type ObservedExpiry
 } from '../../../base/protocol/reads/read.ts'
-import { SCAN_PAGE, type ScanEntry, type ScanPage } from '../../../base/protocol/reads/scan.ts'
+import { SCAN_PAGE, type ScanEntry } from '../../../base/protocol/reads/scan.ts'
 import { type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.ts'
 import { causeOf, groupOf, resultsOf } from './transaction-plan.ts'
 import type { CallOf, CallOutcome, ObservedGroup, ScannedGroup } from './types.ts'
@@ -62,18 +62,11 @@ export function readClaim(
   partitions: number
 ): CallOutcome<'claim'> {
   const result = STORED_RESULT.decode(body)
-  if (result.type === 'anchored')
-    return {
-      ok: true,
-      kind: 'mutate',
-      result: { type: 'done' },
-      anchor: result.anchor,
-      group,
-      applied
-    }
-  return result.type === 'known'
-    ? { ok: true, kind: 'stored', result, group, applied, partitions }
-    : { ok: true, kind: 'mutate', result, group, applied }
+  if (result.type === 'known')
+    return { ok: true, kind: 'stored', result, group, applied, partitions }
+  const served = { ok: true, kind: 'mutate', group, applied } as const
+  if (result.type !== 'anchored') return { ...served, result }
+  return { ...served, result: { type: 'done' }, anchor: result.anchor }
 }
 
 export function readLock(
@@ -108,7 +101,6 @@ export function readGet(
   const observed = observedExpiryOf(call, route)
   const isExpired =
     record !== undefined && observed !== undefined && isKnownExpired(record, observed)
-  const absence = absentSince === undefined ? {} : { absentSince }
   return {
     ok: true,
     kind: 'get',
@@ -118,7 +110,7 @@ export function readGet(
     applied,
     observedExpiry,
     stalenessMs,
-    ...absence
+    absentSince
   }
 }
 
@@ -140,7 +132,10 @@ export function readScan(
   route: GroupRoute,
   call: Call
 ): CallOutcome<'scan'> {
-  const page = withoutExpired(SCAN_PAGE.decode(body), observedExpiryOf(call, route))
+  const whole = SCAN_PAGE.decode(body)
+  const seen = observedExpiryOf(call, route)
+  const entries = seen && whole.entries.filter((entry) => !isKnownExpired(entry, seen))
+  const page = entries ? { ...whole, entries } : whole
   const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
   const { observedExpiry } = page
   return { ok: true, kind: 'scan', page, group: route.group, applied, observedExpiry, stalenessMs }
@@ -172,11 +167,6 @@ export function readMergedScan(
   }
   const page = { entries: seenExpiries.size === 0 ? entries : entries.filter(isShown), next }
   return { ok: true, kind: 'merged-scan', page, groups, unserved, stalenessMs, partitions }
-}
-
-function withoutExpired(page: ScanPage, observed: ObservedExpiry | undefined): ScanPage {
-  if (observed === undefined) return page
-  return { ...page, entries: page.entries.filter((entry) => !isKnownExpired(entry, observed)) }
 }
 
 /**

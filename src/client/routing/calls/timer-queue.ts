@@ -16,12 +16,7 @@ export class TimerQueue<T extends TimerEntry> {
 
   set(item: T, at: number): void {
     item.at = at
-    if (item.slot < 0) {
-      item.slot = this.#heap.length
-      this.#heap.push(item)
-    }
-    this.#siftUp(item)
-    this.#siftDown(item)
+    this.#place(item, item.slot < 0 ? this.#heap.length : item.slot)
   }
 
   remove(item: T): void {
@@ -29,10 +24,7 @@ export class TimerQueue<T extends TimerEntry> {
     if (slot < 0) return
     item.slot = -1
     const last = this.#heap.pop() as T
-    if (last === item) return
-    this.#store(last, slot)
-    this.#siftUp(last)
-    this.#siftDown(last)
+    if (last !== item) this.#place(last, slot)
   }
 
   take(now: number): T | undefined {
@@ -42,19 +34,14 @@ export class TimerQueue<T extends TimerEntry> {
     return first
   }
 
-  #siftUp(item: T): void {
-    while (item.slot > 0) {
-      const parent = this.#heap[(item.slot - 1) >> 1] as T
-      if (parent.at <= item.at) return
-      this.#swap(parent, item)
-    }
-  }
-
-  #siftDown(item: T): void {
-    for (;;) {
-      const left = this.#heap[item.slot * 2 + 1]
-      if (left === undefined) return
-      const right = this.#heap[item.slot * 2 + 2]
+  /** Stores the item in `slot`, and moves it up or down from there. */
+  #place(item: T, slot: number): void {
+    const heap = this.#heap
+    this.#store(item, slot)
+    while (item.slot > 0 && item.at < (heap[(item.slot - 1) >> 1] as T).at)
+      this.#swap(heap[(item.slot - 1) >> 1] as T, item)
+    for (let left = heap[item.slot * 2 + 1]; left !== undefined; left = heap[item.slot * 2 + 1]) {
+      const right = heap[left.slot + 1]
       const child = right !== undefined && right.at < left.at ? right : left
       if (item.at <= child.at) return
       this.#swap(item, child)

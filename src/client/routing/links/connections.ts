@@ -3,9 +3,10 @@ import type { Random } from '../../../base/platform/random.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { DialFailure } from '../../../base/transport/transport.ts'
 import { backOff } from '../calls/retry.ts'
-import type { LocalNode } from '../calls/types.ts'
+import type { RouterOptions } from '../calls/types.ts'
 import type { LeaderCache } from '../leader-cache.ts'
 import { RelayPicker } from './forwarding.ts'
+import { rotated } from './rotation.ts'
 
 /**
  * After a dial has had no result for this time, other addresses are tried. It may still succeed.
@@ -86,6 +87,7 @@ export class Connections {
    */
   #linkedAt = Number.POSITIVE_INFINITY
   readonly #seeds: readonly string[]
+  readonly #cluster: Pick<LeaderCache, 'addresses'>
   readonly #random: Random
   readonly #hasSingleLink: boolean
   /** Undefined inside a node, which manages the links itself. */
@@ -94,18 +96,17 @@ export class Connections {
   readonly #relaySource: Pick<RelayPicker, 'relayFor'>
 
   constructor(
-    seeds: readonly string[],
-    random: Random,
-    dialOrNode: ((address: string) => void) | Pick<LocalNode, 'relayFor'>,
-    hasSingleLink = false
+    options: Pick<RouterOptions, 'seeds' | 'random' | 'local' | 'hasSingleLink'>,
+    cluster: Pick<LeaderCache, 'addresses'>,
+    dial: (address: string) => void
   ) {
-    this.#seeds = seeds
-    this.#random = random
-    this.#hasSingleLink = hasSingleLink
-    this.relays = new RelayPicker(random, !hasSingleLink)
-    const isClient = typeof dialOrNode === 'function'
-    this.#dial = isClient ? dialOrNode : undefined
-    this.#relaySource = isClient ? this.relays : dialOrNode
+    this.#seeds = options.seeds
+    this.#cluster = cluster
+    this.#random = options.random
+    this.#hasSingleLink = options.hasSingleLink ?? false
+    this.relays = new RelayPicker(options.random, !options.hasSingleLink)
+    this.#dial = options.local ? undefined : dial
+    this.#relaySource = options.local ?? this.relays
   }
 
   get links(): readonly NodeId[] {
@@ -227,11 +228,11 @@ export class Connections {
   }
 
   /** Dials `node` if necessary, one address at a time. Uses a relay until there is a link. */
-  connect(node: NodeId, addresses: readonly string[], now: number): Reachability {
+  connect(node: NodeId, now: number): Reachability {
     if (this.#links.has(node)) return 'linked'
     const isRelayed = this.#relaySource.relayFor(node, now) !== undefined
     if (isRelayed && !this.relays.isRedialDue(node, now)) return 'relayed'
-    const direct = this.#connectDirectly(node, addresses, now)
+    const direct = this.#connectDirectly(node, now)
     return isRelayed ? 'relayed' : direct
   }
 
@@ -239,19 +240,20 @@ export class Connections {
    * Dials a few more nodes. The linked ones may be cut off from the cluster, while one that leads
    * nothing, and that no call would dial, can relay.
    */
-  findRelays(cluster: Pick<LeaderCache, 'nodes' | 'addresses'>, now: number): void {
-    const unlinked = [...cluster.nodes()].filter((node) => !this.#links.has(node))
-    const first = this.#random.below(Math.max(1, unlinked.length))
-    const rotated = [...unlinked.slice(first), ...unlinked.slice(0, first)]
-    for (const node of rotated.slice(0, RELAY_DIALS_MAX))
-      this.#connectDirectly(node, cluster.addresses(node), now)
+  findRelays(now: number): void {
+    const unlinked = [...this.#cluster.addresses.keys()].filter((node) => !this.#links.has(node))
+    for (const node of this.#drawSome(unlinked, RELAY_DIALS_MAX)) this.#connectDirectly(node, now)
   }
 
-  #connectDirectly(node: NodeId, addresses: readonly string[], now: number): Reachability {
+  /** Begins at a random item, to spread clients over the nodes. */
+  #drawSome<T>(items: readonly T[], count: number): readonly T[] {
+    return rotated(items, this.#random.below(Math.max(1, items.length))).slice(0, count)
+  }
+
+  #connectDirectly(node: NodeId, now: number): Reachability {
     if (this.#dial === undefined || now < (this.#histories.get(node)?.until ?? 0)) return 'lost'
-    const fullAddresses = (this.#hasSingleLink ? [] : addresses).map((address) =>
-      address.includes('/p2p/') ? address : `${address}/p2p/${node}`
-    )
+    const addresses = this.#hasSingleLink ? [] : (this.#cluster.addresses.get(node) ?? [])
+    const fullAddresses = addresses.map((it) => (it.includes('/p2p/') ? it : `${it}/p2p/${node}`))
     if (fullAddresses.some((address) => this.#isDialling(address, now))) return 'dialling'
     const free = fullAddresses.filter((address) => this.#canDial(address, now))
     if (this.#start(free.slice(0, 1), node, now)) return 'dialling'
@@ -270,21 +272,14 @@ export class Connections {
     return now - (this.#histories.get(node)?.upAt ?? now) < FLAP_MS ? undefined : node
   }
 
-  /** Dials a few seeds, starting at a random one to spread clients over the nodes. */
   dialSeeds(now: number): void {
     if (this.#hasSingleLink && this.#links.size > 0) return
     const dialsMax = this.#hasSingleLink ? 1 : SEED_DIALS_MAX
     const free = this.#seeds.filter((seed) => this.#canDial(seed, now))
-    const dialling = this.#seeds.filter((seed) => {
-      return (
-        this.#isDialling(seed, now) &&
-        now < (this.#dials.get(seed)?.until ?? 0) - DIAL_TIMEOUT_MS + SEED_WAIT_MS
-      )
-    }).length
-    if (free.length === 0 || dialling >= dialsMax) return
-    const first = this.#random.below(free.length)
-    const rotated = [...free.slice(first), ...free.slice(0, first)]
-    this.#start(rotated.slice(0, dialsMax - dialling), undefined, now)
+    const isRecent = (seed: string): boolean =>
+      this.#isDialling(seed, now) && now < startOf(this.#dials.get(seed) as Dial) + SEED_WAIT_MS
+    const count = dialsMax - this.#seeds.filter(isRecent).length
+    if (free.length > 0 && count > 0) this.#start(this.#drawSome(free, count), undefined, now)
   }
 
   #start(addresses: readonly string[], node: NodeId | undefined, now: number): boolean {

@@ -9,9 +9,8 @@ const REDIAL_MS_MAX = 10_000
 const PAUSE_MS = 200
 
 interface UnlinkedNode {
-  /** When the client began trying to dial the node. */
-  readonly since: number
-  hasDialFailed: boolean
+  /** No relay is used until then, unless a dial fails. */
+  directUntil: number
   redialAt: number
   redialMs: number
   relayIndex: number
@@ -21,6 +20,8 @@ interface UnlinkedNode {
   isRelayed: boolean
   pausedUntil: number
 }
+
+const usableAt = (state: UnlinkedNode): number => Math.max(state.directUntil, state.pausedUntil)
 
 /**
  * Chooses the linked node that forwards requests to a node that this client cannot dial, for
@@ -50,15 +51,10 @@ export class RelayPicker {
   onDial(node: NodeId, now: number): void {
     const state = this.#unlinked.get(node)
     if (state === undefined) {
-      const times = { since: now, redialAt: 0, redialMs: REDIAL_MS_MIN, pausedUntil: 0 }
+      const directUntil = this.#canDial ? now + DIRECT_WAIT_MS : 0
+      const times = { directUntil, redialAt: 0, redialMs: REDIAL_MS_MIN, pausedUntil: 0 }
       const relayIndex = this.#random.below(0x1_0000)
-      this.#unlinked.set(node, {
-        ...times,
-        hasDialFailed: !this.#canDial,
-        relayIndex,
-        misses: 0,
-        isRelayed: false
-      })
+      this.#unlinked.set(node, { ...times, relayIndex, misses: 0, isRelayed: false })
       return
     }
     state.redialAt = now + state.redialMs
@@ -67,7 +63,7 @@ export class RelayPicker {
 
   onDialFailed(node: NodeId): void {
     const state = this.#unlinked.get(node)
-    if (state !== undefined) state.hasDialFailed = true
+    if (state !== undefined) state.directUntil = 0
   }
 
   isRedialDue(node: NodeId, now: number): boolean {
@@ -78,10 +74,7 @@ export class RelayPicker {
     if (this.#linked.includes(node)) return undefined
     if (!this.#canDial && !this.#unlinked.has(node)) this.onDial(node, now)
     const state = this.#unlinked.get(node)
-    if (state === undefined || this.#linked.length === 0 || now < state.pausedUntil)
-      return undefined
-    if (!state.hasDialFailed && now < state.since + DIRECT_WAIT_MS) return undefined
-    return this.#relayOf(state)
+    return state && now >= usableAt(state) ? this.#relayOf(state) : undefined
   }
 
   #relayOf({ relayIndex }: UnlinkedNode): NodeId | undefined {
@@ -94,9 +87,7 @@ export class RelayPicker {
    */
   availableAt(node: NodeId, now: number): number | undefined {
     const state = this.#unlinked.get(node)
-    if (state === undefined || this.#linked.length === 0) return undefined
-    const at = Math.max(state.pausedUntil, state.hasDialFailed ? 0 : state.since + DIRECT_WAIT_MS)
-    return at > now ? at : undefined
+    return state && this.#linked.length > 0 && usableAt(state) > now ? usableAt(state) : undefined
   }
 
   /**

@@ -1,4 +1,7 @@
+import type { Random } from '../../../base/platform/random.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
+import type { InFlightRequests } from '../calls/in-flight.ts'
+import { rotated } from './rotation.ts'
 
 /** Latencies that differ by at most this much count as equal. */
 const TOLERANCE_MS = 1
@@ -29,22 +32,19 @@ interface Latency {
   readonly at: number
 }
 
-interface PickOptions {
-  readonly randomOffset: number
-  /** Chosen if it is among the nearest nodes. */
-  readonly preferred: NodeId | undefined
-  readonly inFlightTo: (node: NodeId) => number
-}
+type Load = Pick<InFlightRequests, 'countFor'>
 
 /** Measures the latency of follower reads, to send them to the nearest replica. */
 export class LatencyTracker {
   readonly #latencies = new Map<NodeId, Latency>()
+  readonly #random: Random
   readonly #staleMs: number
   readonly #nearFactor: number
   #last: NodeId | undefined
 
   /** A node counts as near up to `nearFactor` times the best latency. */
-  constructor({ staleMs, nearFactor } = { staleMs: STALE_MS, nearFactor: 1 }) {
+  constructor(random: Random, { staleMs = STALE_MS, nearFactor = 1 } = {}) {
+    this.#random = random
     this.#nearFactor = nearFactor
     this.#staleMs = staleMs
   }
@@ -74,7 +74,7 @@ export class LatencyTracker {
    * Picks a node without a recent measurement, if any. Otherwise picks among the nearest nodes: the
    * preferred node, or else the least loaded. The previous pick counts as less loaded.
    */
-  pick(nodes: readonly NodeId[], now: number, options: PickOptions): NodeId | undefined {
+  pick(nodes: readonly NodeId[], now: number, requests: Load, preferred?: NodeId) {
     let bestRecent = Number.POSITIVE_INFINITY
     for (const node of nodes) {
       const latency = this.#latencies.get(node)
@@ -90,21 +90,15 @@ export class LatencyTracker {
     // average. Comparing with the best `base` would exclude near nodes that were only measured
     // under load.
     const nearMs = this.#nearFactor * bestRecent + TOLERANCE_MS
-    const nearest = nodes.filter((node) => this.#baseOf(node) <= nearMs)
-    const { preferred, randomOffset, inFlightTo } = options
+    const nearest = nodes.filter((node) => (this.#latencies.get(node) ?? UNKNOWN).base <= nearMs)
     if (preferred !== undefined && nearest.includes(preferred)) return preferred
     let best: NodeId | undefined
     let bestLoad = Number.POSITIVE_INFINITY
-    for (let i = 0; i < nearest.length; i++) {
-      const node = nearest[(randomOffset + i) % nearest.length] as NodeId
-      const load = inFlightTo(node) - (node === this.#last ? STICKINESS : 0)
+    for (const node of rotated(nearest, this.#random.below(0x1_0000))) {
+      const load = requests.countFor(node) - (node === this.#last ? STICKINESS : 0)
       if (load < bestLoad) [best, bestLoad] = [node, load]
     }
     this.#last = best
     return best
-  }
-
-  #baseOf(node: NodeId): number {
-    return (this.#latencies.get(node) ?? UNKNOWN).base
   }
 }

@@ -62,6 +62,17 @@ class ClientStamps implements StampCarrier {
   }
 }
 
+interface LinkState {
+  readonly version: number
+  /** When this client began waiting for a reply. Any frame from the node clears it. */
+  silentSince?: number | undefined
+  /** When the last part of an incomplete frame arrived. */
+  receivingAt?: number | undefined
+  joiner?: FragmentJoiner | undefined
+  /** It was closed for its silence, but the transport has not reported it down yet. */
+  isClosing?: true
+}
+
 const SILENT = localRejection('not_leader', 'the node does not answer', 0)
 
 /** The wire side of the router: checks handshakes, encodes requests and decodes replies. */
@@ -71,17 +82,7 @@ export class NodeLinks {
   readonly #stamps: StampCarrier
   readonly #handlers: LinkHandlers
   readonly #version: number
-  readonly #versions = new Map<NodeId, number>()
-  /**
-   * For each node, when this client began waiting for a reply. Any frame from the node clears the
-   * entry.
-   */
-  readonly #silentSince = new Map<NodeId, number>()
-  /** For each node with an incomplete frame, when its last part arrived. */
-  readonly #receivingAt = new Map<NodeId, number>()
-  /** The silent links that are closed, until the transport reports them down. */
-  readonly #closing = new Set<NodeId>()
-  readonly #joiners = new Map<NodeId, FragmentJoiner>()
+  readonly #links = new Map<NodeId, LinkState>()
   readonly #speeds = new LinkSpeeds()
   readonly #clock: Clock
   readonly #timers: Timers
@@ -114,13 +115,9 @@ export class NodeLinks {
       frame: (node, frame) => this.#onFrame(node, frame),
       receiving: (node) => this.#onReceiving(node),
       down: (node) => {
-        this.#receivingAt.delete(node)
-        this.#closing.delete(node)
-        this.#joiners.delete(node)
-        this.#silentSince.delete(node)
         this.#speeds.onLinkDown(node)
         this.#batches.onLinkDown(node)
-        if (this.#versions.delete(node)) this.#handlers.onDown(node)
+        if (this.#links.delete(node)) this.#handlers.onDown(node)
       },
       answered: (address) => this.#speeds.onDialEnded(address),
       dialFailed: (address, failure, reason = DIAL_FAILURES[failure]) => {
@@ -142,7 +139,7 @@ export class NodeLinks {
 
   /** Whether a part of a large frame, which a reply may be or follow, has arrived after `since`. */
   isReceiving({ link }: SentRequest, since: number): boolean {
-    return (this.#receivingAt.get(link) ?? since) > since
+    return (this.#links.get(link)?.receivingAt ?? since) > since
   }
 
   send(sent: SentRequest, request: Request): void {
@@ -156,7 +153,7 @@ export class NodeLinks {
   #send(sent: SentRequest, request: Request, pages?: readonly SentRequest[]): boolean {
     const tooNew = this.#checkVersion(sent.link, request)
     if (tooNew === undefined && this.#write(sent, request)) return true
-    const rejection = tooNew ?? (this.#closing.has(sent.link) ? SILENT : undefined)
+    const rejection = tooNew ?? (this.#links.get(sent.link)?.isClosing ? SILENT : undefined)
     for (const each of pages ?? [sent])
       this.#handlers.onUnsent(each, rejection && { ...rejection, id: each.id })
     return false
@@ -176,8 +173,8 @@ export class NodeLinks {
     if (!this.#transport.send(link, frame)) return false
     // Do not start the dead-link timer for lock waits and relayed requests, which can stay
     // unanswered on a healthy link.
-    const expectsReply = isDirect && request.kind !== 'await-grant'
-    if (expectsReply && !this.#silentSince.has(link)) this.#silentSince.set(link, sentAt)
+    const state = this.#links.get(link)
+    if (state && isDirect && request.kind !== 'await-grant') state.silentSince ??= sentAt
     return true
   }
 
@@ -200,11 +197,15 @@ export class NodeLinks {
 
   #recheck(checkedAt: number, remaining: number): void {
     this.#stopRecheck = undefined
-    for (const [node, since] of this.#silentSince) {
-      if (checkedAt - since <= this.#speeds.silenceMsMax(node, checkedAt)) continue
+    for (const [node, state] of this.#links) {
+      if (
+        checkedAt - (state.silentSince ?? checkedAt) <=
+        this.#speeds.silenceMsMax(node, checkedAt)
+      )
+        continue
       if (remaining === 0) {
         this.#speeds.onSilent(node, checkedAt)
-        this.#closing.add(node)
+        state.isClosing = true
         this.#transport.close(node, 'silent')
       } else {
         const recheck = (): void => this.#recheck(checkedAt, remaining - 1)
@@ -215,7 +216,7 @@ export class NodeLinks {
 
   /** Rejects a request that the node is too old to decode; sending it would close the link. */
   #checkVersion(node: NodeId, request: Request): Reply | undefined {
-    const version = this.#versions.get(node) ?? PROTOCOL_VERSION
+    const version = this.#links.get(node)?.version ?? PROTOCOL_VERSION
     const required = isOlderVersion(version) ? requestSince(request) : 1
     if (required <= version) return undefined
     const message =
@@ -230,7 +231,7 @@ export class NodeLinks {
     if (typeof hello !== 'string') {
       if (address !== undefined && this.#local === undefined)
         this.#speeds.onLinkUp(peer, address, this.#clock.monotonic())
-      this.#versions.set(peer, hello.version)
+      this.#links.set(peer, { version: hello.version })
       this.#handlers.onUp(peer)
       return
     }
@@ -265,33 +266,29 @@ export class NodeLinks {
   }
 
   #onReceiving(node: NodeId): void {
-    if (!this.#versions.has(node)) return
-    const now = this.#clock.monotonic()
-    this.#receivingAt.set(node, now)
-    if (this.#silentSince.has(node) || this.#joiners.has(node)) this.#silentSince.set(node, now)
+    const state = this.#links.get(node)
+    if (state === undefined) return
+    state.receivingAt = this.#clock.monotonic()
+    if (state.silentSince !== undefined || state.joiner) state.silentSince = state.receivingAt
   }
 
   /** Returns the frame that `fragment` completes, if any. Throws Malformed. */
-  #join(node: NodeId, fragment: Frame): Frame | undefined {
-    const joiner = this.#joiners.get(node) ?? new FragmentJoiner()
-    const bytes = joiner.add(fragment)
-    if (bytes !== undefined) {
-      this.#joiners.delete(node)
-      return decodeFrame(bytes)
-    }
-    this.#joiners.set(node, joiner)
-    this.#onReceiving(node)
-    return undefined
+  #join(node: NodeId, state: LinkState, fragment: Frame): Frame | undefined {
+    state.joiner ??= new FragmentJoiner()
+    const bytes = state.joiner.add(fragment)
+    if (bytes === undefined) this.#onReceiving(node)
+    else state.joiner = undefined
+    return bytes && decodeFrame(bytes)
   }
 
   #onFrame(node: NodeId, bytes: Uint8Array): void {
-    if (!this.#versions.has(node)) return
-    this.#silentSince.delete(node)
-    this.#receivingAt.delete(node)
+    const state = this.#links.get(node)
+    if (state === undefined) return
+    state.silentSince = state.receivingAt = undefined
     let reply: Reply
     try {
       const received = decodeFrame(bytes)
-      const frame = received.kind === FRAME.fragment ? this.#join(node, received) : received
+      const frame = received.kind === FRAME.fragment ? this.#join(node, state, received) : received
       // Later versions may push other kinds of frames to clients.
       if (frame?.kind !== FRAME.reply) return
       reply = decodeReply(frame.head, frame.body)

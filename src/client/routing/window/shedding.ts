@@ -12,18 +12,18 @@ const PATIENCE_SHARE = 1 / 20
  * the garbage collector has copied them, which would take the processor from the successes.
  */
 export class Shedding {
-  #previous = new Period(0)
-  #current = new Period(0)
+  #previous = newPeriod(0)
+  #current = newPeriod(0)
 
   /** How long the call may wait, if that is less than its timeout. */
   patienceMsOf({ limits }: WaitingCall, now: number): number | undefined {
     const ageMs = now - this.#current.startedAt
     if (ageMs >= PERIOD_MS) {
-      this.#previous = ageMs < 2 * PERIOD_MS ? this.#current : new Period(now)
-      this.#current = new Period(now)
+      this.#previous = ageMs < 2 * PERIOD_MS ? this.#current : newPeriod(now)
+      this.#current = newPeriod(now)
     }
     const { hasFixedDeadline, isRemote, timeoutMs } = limits
-    const isShed = this.#previous.hasFailed(timeoutMs) || this.#current.hasFailed(timeoutMs)
+    const isShed = hasFailed(this.#previous, timeoutMs) || hasFailed(this.#current, timeoutMs)
     return isShed && hasFixedDeadline && !isRemote ? PATIENCE_SHARE * timeoutMs : undefined
   }
 
@@ -37,19 +37,9 @@ export class Shedding {
   }
 }
 
-class Period {
-  readonly startedAt: number
-  starts = 0
-  refusals = 0
-  /** The longest timeout of a refused call. */
-  timeoutMsMax = 0
+/** `timeoutMsMax` is the longest timeout of a refused call. */
+const newPeriod = (startedAt: number) => ({ startedAt, starts: 0, refusals: 0, timeoutMsMax: 0 })
 
-  constructor(startedAt: number) {
-    this.startedAt = startedAt
-  }
-
-  /** Whether it was an overload for calls with this timeout. */
-  hasFailed(timeoutMs: number): boolean {
-    return timeoutMs <= this.timeoutMsMax && this.refusals > REFUSALS_PER_START_MAX * this.starts
-  }
-}
+/** Whether the period was an overload for calls with this timeout. */
+const hasFailed = (period: ReturnType<typeof newPeriod>, timeoutMs: number): boolean =>
+  timeoutMs <= period.timeoutMsMax && period.refusals > REFUSALS_PER_START_MAX * period.starts

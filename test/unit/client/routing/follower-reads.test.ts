@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { seededRandom } from '../../../../src/base/platform/random.ts'
 import { utf8 } from '../../../../src/base/protocol/bytes.ts'
 import { localRejection } from '../../../../src/client/routing/calls/call.ts'
 import type { LocalNode } from '../../../../src/client/routing/calls/types.ts'
@@ -30,24 +31,23 @@ test('eventual reads probe all members, then stay with the nearest', () => {
   expect(new Set(reads(cluster, 'eventual', 20))).toEqual(new Set([fastest]))
 })
 
-const IDLE = { randomOffset: 0, preferred: undefined, inFlightTo: () => 0 }
+const IDLE = { countFor: () => 0 }
 
 test('with equal latencies, a client picks a random node and stays there', () => {
   const began = new Set<string | undefined>()
-  for (let randomOffset = 0; randomOffset < 30; randomOffset++) {
-    const latencies = new LatencyTracker()
+  for (let seed = 0; seed < 30; seed++) {
+    const latencies = new LatencyTracker(seededRandom(`client ${seed}`))
     for (const node of NODES) latencies.record(node, 1, 0)
-    const first = latencies.pick(NODES, 1, { ...IDLE, randomOffset })
+    const first = latencies.pick(NODES, 1, IDLE)
     began.add(first)
-    for (let i = 0; i < 9; i++)
-      expect(latencies.pick(NODES, 1, { ...IDLE, randomOffset: i })).toBe(first)
+    for (let i = 0; i < 9; i++) expect(latencies.pick(NODES, 1, IDLE)).toBe(first)
   }
   expect(began).toEqual(new Set(NODES))
 })
 
 test('requests in flight are balanced over nodes with equal latency', () => {
   const random = new Simulator('spread').random
-  const latencies = new LatencyTracker()
+  const latencies = new LatencyTracker(seededRandom('latencies'))
   for (const node of NODES) latencies.record(node, 1, 0)
   const inFlight = new Map<string | undefined, number>()
   const inFlightTo = (node: string | undefined): number => inFlight.get(node) ?? 0
@@ -55,11 +55,7 @@ test('requests in flight are balanced over nodes with equal latency', () => {
     // A random node completes one request.
     const answering = NODES[random.below(3)]
     if (i > 100 && inFlightTo(answering) > 0) inFlight.set(answering, inFlightTo(answering) - 1)
-    const picked = latencies.pick(NODES, 1, {
-      randomOffset: random.below(99),
-      preferred: undefined,
-      inFlightTo
-    })
+    const picked = latencies.pick(NODES, 1, { countFor: inFlightTo })
     const least = Math.min(...NODES.map(inFlightTo))
     inFlight.set(picked, inFlightTo(picked) + 1)
     expect(inFlightTo(picked) - least).toBeLessThanOrEqual(17)
@@ -67,20 +63,20 @@ test('requests in flight are balanced over nodes with equal latency', () => {
 })
 
 test('a node that was measured under load still gets its share', () => {
-  const latencies = new LatencyTracker()
+  const latencies = new LatencyTracker(seededRandom('latencies'))
   latencies.record('a', 1, 0)
   latencies.record('b', 7, 0)
   const inFlightTo = (node: string): number => (node === 'a' ? 60 : 0)
-  expect(latencies.pick(['a', 'b'], 1, { ...IDLE, inFlightTo })).toBe('a')
+  expect(latencies.pick(['a', 'b'], 1, { countFor: inFlightTo })).toBe('a')
   for (let i = 0; i < 6; i++) latencies.record('a', 7, 2)
-  expect(latencies.pick(['a', 'b'], 3, { ...IDLE, inFlightTo })).toBe('b')
+  expect(latencies.pick(['a', 'b'], 3, { countFor: inFlightTo })).toBe('b')
   // Without load, both nodes reply equally fast.
   latencies.record('b', 1, 4)
   for (let i = 0; i < 6; i++) latencies.record('a', 1, 5)
-  expect(latencies.pick(['a', 'b'], 6, { ...IDLE, inFlightTo })).toBe('b')
+  expect(latencies.pick(['a', 'b'], 6, { countFor: inFlightTo })).toBe('b')
   // A node that stays slow eventually counts as distant.
   for (let i = 0; i < 300; i++) latencies.record('b', 7, 7)
-  expect(latencies.pick(['a', 'b'], 8, { ...IDLE, inFlightTo })).toBe('a')
+  expect(latencies.pick(['a', 'b'], 8, { countFor: inFlightTo })).toBe('a')
 })
 
 test('64 concurrent reads are spread over all members of the group', () => {
@@ -97,7 +93,7 @@ test('64 concurrent reads are spread over all members of the group', () => {
 })
 
 test('only one read probes an unmeasured node', () => {
-  const latencies = new LatencyTracker()
+  const latencies = new LatencyTracker(seededRandom('latencies'))
   const pick = (now: number): string | undefined => latencies.pick(['a', 'b'], now, IDLE)
   latencies.record('a', 2, 0)
   expect([pick(1), pick(1), pick(1)]).toEqual(['b', 'a', 'a'])

@@ -160,7 +160,8 @@ test('a watch poll also fails with wrong_cluster', () => {
 
 test('an address keeps the reason of its failure while it is dialled again', () => {
   const dialled: string[] = []
-  const connections = new Connections(['a'], seededRandom('a'), (address) => dialled.push(address))
+  const options = { seeds: ['a'], random: seededRandom('a') }
+  const connections = new Connections(options, { addresses: new Map() }, (it) => dialled.push(it))
   connections.dialSeeds(0)
   expect(connections.dialErrors).toBe('; a: no answer yet')
   connections.onDialFailed({ address: 'a', failure: 'refused', reason: 'refused' }, 1)
