@@ -1,5 +1,6 @@
 import type { WaitGroup } from '../base/platform/wait-group.ts'
 import type { Failure } from '../base/protocol/errors.ts'
+import type { ClientLinks } from './calls/internals.ts'
 import type { LockManager } from './operations/locks/lock-manager.ts'
 import { CLOSE_GRACE_MS, type RequestRouter } from './routing/request-router.ts'
 
@@ -11,7 +12,7 @@ const LOCK_RELEASE_MS = 1_000
 
 interface CloseDeps {
   readonly context: Pick<RequestRouter, 'clock' | 'timers'>
-  readonly backend: Pick<RequestRouter, 'close'> & Partial<Pick<RequestRouter, 'beginClose'>>
+  readonly backend: Pick<RequestRouter, 'close'> & ClientLinks
   readonly pending: WaitGroup
   readonly locks: LockManager
 }
@@ -26,7 +27,7 @@ export function closeGracefully(
 ): Promise<void> {
   const { clock, timers } = context
   const deadline = clock.monotonic() + CLOSE_GRACE_MS
-  backend.beginClose?.(CLOSE_GRACE_MS)
+  backend.router?.beginClose(CLOSE_GRACE_MS)
   locks.beginClose(reason)
   return new Promise((resolve) => {
     const done = (): void => {

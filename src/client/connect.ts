@@ -250,7 +250,8 @@ function newRouter(
   return new RequestRouter({
     ...shared,
     random: systemRandom(),
-    transport: traceConnections(tokens?.wrap(sites) ?? sites),
+    transport: tokens?.wrap(sites) ?? sites,
+    linkObserver: traceConnections(),
     siteEvents: sites,
     tokenEvents: tokens,
     checkFirstView: refusalOf,

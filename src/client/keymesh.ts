@@ -149,12 +149,10 @@ const CLOSED = 'the client is closed; connect again'
 /** Provided by `connect` for a remote client, and by `createNode` for an embedded node. */
 interface ClientBackend extends ClientLinks, Pick<RequestRouter, 'close'> {
   readonly context: CallContext
-  readonly beginClose?: RequestRouter['beginClose']
 }
 
 export function backendOf(router: RequestRouter): ClientBackend {
-  const [beginClose, close] = [router.beginClose.bind(router), router.closeWithSession.bind(router)]
-  return { router, context: createCallContext(router), beginClose, close }
+  return { router, context: createCallContext(router), close: router.closeWithSession.bind(router) }
 }
 
 /** Builds the public API on a started backend. Closing the client closes the backend. */

@@ -5,4 +5,4 @@ export const traceCalls = (): void => {}
 export const tracePromise = async <R>(_call: string, _args: unknown, run: () => Promise<R>) =>
   await run()
 
-export const traceConnections = <T>(transport: T): T => transport
+export const traceConnections = (): undefined => undefined

@@ -12,7 +12,7 @@ import type { Namespace } from './namespace.ts'
 /** All namespaces of a client have the same object. */
 export interface ClientLinks {
   /** Absent inside a node. */
-  readonly router?: Pick<RequestRouter, 'outage' | 'keepAlive'>
+  readonly router?: Pick<RequestRouter, 'outage' | 'keepAlive' | 'beginClose'>
   /** Absent without a token function. */
   readonly tokens?: TokenRefresh | undefined
 }

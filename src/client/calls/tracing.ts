@@ -1,7 +1,7 @@
 import { throwWithCallers } from './callers.ts'
 import '../../base/platform/async-dispose.ts'
 import { channel, tracingChannel } from 'node:diagnostics_channel'
-import type { RouterTransport } from '../routing/calls/types.ts'
+import type { LinkObserver } from '../routing/calls/types.ts'
 
 /** What the subscribers of the tracing channel `keymesh:call` receive. */
 export interface CallTrace {
@@ -29,6 +29,7 @@ interface TracedMethods {
 
 const calls = tracingChannel('keymesh:call')
 const connections = channel('keymesh:connection')
+const publish = (event: ConnectionEvent): void => connections.publish(event)
 
 /** Publishes the calls of all methods of a class, so that a new method cannot be forgotten. */
 export function traceCalls(prototype: object, methods: TracedMethods): void {
@@ -91,33 +92,16 @@ function traceIterator<T>(
   return traced
 }
 
-/** Publishes each link to a node that ends before `stop`, and each that then comes back. */
-export function traceConnections(transport: RouterTransport): RouterTransport {
+/** Publishes each link to a node that ends, and each that then comes back. */
+export function traceConnections(): LinkObserver {
   const lost = new Set<string>()
-  let isStopped = false
-  const publish = (event: ConnectionEvent): void => {
-    if (!isStopped) connections.publish(event)
-  }
   return {
-    start: (handlers) =>
-      transport.start({
-        ...handlers,
-        up: (link) => {
-          handlers.up(link)
-          if (lost.delete(link.peer)) publish({ type: 'restored', node: link.peer })
-        },
-        down: (node, reason) => {
-          handlers.down(node, reason)
-          lost.add(node)
-          publish({ type: 'lost', node, reason })
-        }
-      }),
-    dial: transport.dial.bind(transport),
-    send: transport.send.bind(transport),
-    close: transport.close.bind(transport),
-    stop: (done) => {
-      isStopped = true
-      transport.stop(done)
+    onUp: (node) => {
+      if (lost.delete(node)) publish({ type: 'restored', node })
+    },
+    onDown: (node, reason) => {
+      lost.add(node)
+      publish({ type: 'lost', node, reason })
     }
   }
 }

@@ -1,10 +1,10 @@
 import { channel, tracingChannel } from 'node:diagnostics_channel'
 import { expect, test } from 'vitest'
-import type { TransportHandlers } from '../../../src/base/transport/transport.ts'
 import { type CallTrace, traceConnections } from '../../../src/client/calls/tracing.ts'
 import { hold } from '../../../src/client/locks/hold.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
 import { errorOf, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
+import { ModelCluster } from '../../unit/client/routing/model-cluster.ts'
 
 test('count and clear cover their range, however long that takes', async () => {
   await runProgram('clear', ONE_NODE, async ({ clients: [kv], runtime }) => {
@@ -57,25 +57,18 @@ test('each call is traced once, without its keys and values', async () => {
 test('a link is reported when it is lost and restored, but not when the client closes', () => {
   const events: unknown[] = []
   const onEvent = (event: unknown): void => void events.push(event)
-  const ignore = (): void => {}
-  const quiet = { hello: () => new Uint8Array(), up: ignore, frame: ignore, down: ignore }
-  let handlers: TransportHandlers = { ...quiet, dialFailed: ignore }
-  const start = (traced: TransportHandlers): void => {
-    handlers = traced
-  }
-  const links = { start, dial: ignore, send: () => true, close: ignore, stop: ignore }
-  const transport = traceConnections(links)
-  const link = { peer: 'a', role: 'node', hello: new Uint8Array(), address: '' } as const
+  const cluster = new ModelCluster('links', { linkObserver: traceConnections() })
   channel('keymesh:connection').subscribe(onEvent)
-  transport.start(handlers)
-  handlers.up(link)
-  handlers.down('a', 'reset')
-  handlers.up(link)
-  transport.stop(ignore)
-  handlers.down('a', 'stopped')
+  cluster.link('nodeA')
+  cluster.start()
+  cluster.dropLink('nodeA')
+  cluster.link('nodeA')
+  cluster.run(100)
+  cluster.router.close(() => {})
+  cluster.dropLink('nodeA')
   channel('keymesh:connection').unsubscribe(onEvent)
   expect(events).toEqual([
-    { type: 'lost', node: 'a', reason: 'reset' },
-    { type: 'restored', node: 'a' }
+    { type: 'lost', node: 'nodeA', reason: 'dropped' },
+    { type: 'restored', node: 'nodeA' }
   ])
 })

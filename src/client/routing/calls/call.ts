@@ -1,3 +1,4 @@
+import { sumOf } from '../../../base/platform/sum.ts'
 import { NO_BYTES } from '../../../base/protocol/bytes.ts'
 import { operationBytes } from '../../../base/protocol/commands/command.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
@@ -172,12 +173,10 @@ export function retriesOverload(call: Call): boolean {
   return call.options.queues || (call.operation.kind === 'mutate' && isLargeWrite(call))
 }
 
-function commandBytes({ body, operation, plan }: Call): number {
+function commandBytes({ body, operation }: Call): number {
   if (body !== undefined) return body.length
   if ('operation' in operation) return operationBytes(operation.operation)
-  let bytes = 0
-  for (const { writes } of plan ?? []) for (const write of writes) bytes += operationBytes(write)
-  return bytes
+  return operation.kind === 'transact' ? sumOf(operation.writes, operationBytes) : 0
 }
 
 export function consistencyOf(operation: CallOperation): Consistency {

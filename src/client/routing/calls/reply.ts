@@ -153,9 +153,8 @@ export function readMergedScan(
   const unserved: GroupId[] = []
   const seenExpiries = new Map<GroupId, ObservedExpiry>()
   let stalenessMs = 0
-  let i = 0
-  for (const { group, observedExpiry: seen } of operation.groups) {
-    const one = served[i++]
+  for (const [i, { group, observedExpiry: seen }] of operation.groups.entries()) {
+    const one = served[i]
     if (one === undefined) unserved.push(group)
     else groups.push({ group, applied: one.applied, observedExpiry: one.observedExpiry })
     if (seen !== undefined) seenExpiries.set(group, seen)

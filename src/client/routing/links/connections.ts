@@ -104,7 +104,7 @@ export class Connections {
     this.#cluster = cluster
     this.#random = options.random
     this.#hasSingleLink = options.hasSingleLink ?? false
-    this.relays = new RelayPicker(options.random, !options.hasSingleLink)
+    this.relays = new RelayPicker(options.random, this.#links, !options.hasSingleLink)
     this.#dial = options.local ? undefined : dial
     this.#relaySource = options.local ?? this.relays
   }
@@ -147,7 +147,6 @@ export class Connections {
   onLinkDown(node: NodeId, now: number): void {
     this.#links.delete(node)
     this.#linkedAt = now
-    this.relays.onLinkDown(node)
     const history = this.#histories.get(node)
     if (history !== undefined) {
       history.flaps = now - history.upAt < FLAP_MS ? history.flaps + 1 : 0

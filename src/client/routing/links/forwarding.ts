@@ -29,23 +29,19 @@ const usableAt = (state: UnlinkedNode): number => Math.max(state.directUntil, st
  */
 export class RelayPicker {
   readonly #random: Random
-  #linked: readonly NodeId[] = []
+  readonly #linked: ReadonlySet<NodeId>
   readonly #unlinked = new Map<NodeId, UnlinkedNode>()
   readonly #canDial: boolean
 
   /** A client that cannot dial the nodes uses a relay without trying to. */
-  constructor(random: Random, canDial = true) {
+  constructor(random: Random, linked: ReadonlySet<NodeId>, canDial: boolean) {
+    this.#linked = linked
     this.#random = random
     this.#canDial = canDial
   }
 
   onLinkUp(node: NodeId): void {
     this.#unlinked.delete(node)
-    this.#linked = [...this.#linked.filter((other) => other !== node), node]
-  }
-
-  onLinkDown(node: NodeId): void {
-    this.#linked = this.#linked.filter((other) => other !== node)
   }
 
   onDial(node: NodeId, now: number): void {
@@ -71,14 +67,14 @@ export class RelayPicker {
   }
 
   relayFor(node: NodeId, now: number): NodeId | undefined {
-    if (this.#linked.includes(node)) return undefined
+    if (this.#linked.has(node)) return undefined
     if (!this.#canDial && !this.#unlinked.has(node)) this.onDial(node, now)
     const state = this.#unlinked.get(node)
     return state && now >= usableAt(state) ? this.#relayOf(state) : undefined
   }
 
   #relayOf({ relayIndex }: UnlinkedNode): NodeId | undefined {
-    return this.#linked[relayIndex % this.#linked.length]
+    return [...this.#linked][relayIndex % this.#linked.size]
   }
 
   /**
@@ -87,7 +83,7 @@ export class RelayPicker {
    */
   availableAt(node: NodeId, now: number): number | undefined {
     const state = this.#unlinked.get(node)
-    return state && this.#linked.length > 0 && usableAt(state) > now ? usableAt(state) : undefined
+    return state && this.#linked.size > 0 && usableAt(state) > now ? usableAt(state) : undefined
   }
 
   /**
@@ -113,7 +109,7 @@ export class RelayPicker {
     if (state === undefined || relay !== this.#relayOf(state)) return false
     state.isRelayed = false
     state.relayIndex++
-    if (++state.misses < this.#linked.length) return false
+    if (++state.misses < this.#linked.size) return false
     state.misses = 0
     state.pausedUntil = now + PAUSE_MS
     return true

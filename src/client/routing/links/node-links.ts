@@ -24,7 +24,7 @@ import {
 import { DIAL_FAILURES } from '../../../base/transport/errors.ts'
 import type { Link } from '../../../base/transport/transport.ts'
 import { localRejection, type SentRequest } from '../calls/call.ts'
-import type { LocalNode, RouterOptions, RouterTransport } from '../calls/types.ts'
+import type { LinkObserver, LocalNode, RouterOptions, RouterTransport } from '../calls/types.ts'
 import type { DialError } from './connections.ts'
 import { LinkSpeeds } from './link-speeds.ts'
 import { ScanBatches } from './scan-batches.ts'
@@ -38,14 +38,12 @@ const RECHECK_MS = 100
 /** The other node may need a quorum and a commit before it replies. */
 const NODE_ROUND_TRIPS = 3
 
-export interface LinkHandlers {
+export interface LinkHandlers extends LinkObserver {
   /** Empty until the cluster map is known. */
   clusterId(): ClusterId
   newRequestId(): number
   /** Runs `event` at the end of this turn, unless the router has stopped by then. */
   soon(event: () => void): void
-  onUp(node: NodeId): void
-  onDown(node: NodeId): void
   onDialFailed(error: DialError): void
   onReply(link: NodeId, reply: Reply): void
   /** Called if `send` cannot send a request. `rejection` is absent if the send queue is full. */
@@ -114,10 +112,10 @@ export class NodeLinks {
       up: (link) => this.#onUp(link),
       frame: (node, frame) => this.#onFrame(node, frame),
       receiving: (node) => this.#onReceiving(node),
-      down: (node) => {
+      down: (node, reason) => {
         this.#speeds.onLinkDown(node)
         this.#batches.onLinkDown(node)
-        if (this.#links.delete(node)) this.#handlers.onDown(node)
+        if (this.#links.delete(node)) this.#handlers.onDown(node, reason)
       },
       answered: (address) => this.#speeds.onDialEnded(address),
       dialFailed: (address, failure, reason = DIAL_FAILURES[failure]) => {

@@ -126,15 +126,16 @@ test('without a reply, a write has an unknown outcome and a read times out', () 
   expect(cluster.endedAt.get(2)).toBe(900)
 })
 
-test('calls beyond inFlightMax fail immediately', () => {
-  const cluster = warmCluster({ inFlightMax: 3 })
-  for (let call = 2; call < 7; call++) cluster.put(call, 'key')
-  for (const call of [5, 6]) {
-    const failure = { code: 'overloaded', outcome: 'not_applied' }
-    expect(cluster.outcome(call)).toMatchObject({ failure })
-  }
-  cluster.run(100)
-  expect(cluster.outcome(4)).toMatchObject({ ok: true })
+test('calls beyond the limit of 100,000 fail immediately', () => {
+  const cluster = new ModelCluster('limit')
+  const operation = { kind: 'await-map' } as const
+  for (let i = 1; i < 100_000; i++) cluster.router.call(operation, { timeoutMs: 5_000 }, () => {})
+  for (const call of [1, 2]) cluster.put(call, 'key')
+  const failure = { code: 'overloaded', outcome: 'not_applied' }
+  expect(cluster.outcome(2)).toMatchObject({ failure })
+  cluster.router.startOnDemand()
+  cluster.run(1_000)
+  expect(cluster.outcome(1)).toMatchObject({ ok: true })
   expect(cluster.router.inFlight).toBe(0)
 })
 

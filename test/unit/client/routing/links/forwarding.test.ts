@@ -6,8 +6,7 @@ import { groupOf, warmCluster } from '../warm.ts'
 const RELAYS = ['a', 'b', 'c']
 
 test.each([1, 2, 3, 12])('each relay is tried once if %i requests fail together', (requests) => {
-  const picker = new RelayPicker(new Simulator('relays').random, false)
-  for (const relay of RELAYS) picker.onLinkUp(relay)
+  const picker = new RelayPicker(new Simulator('relays').random, new Set(RELAYS), false)
   const rounds = RELAYS.map(() => {
     const relay = picker.relayFor('far', 0) ?? 'none'
     const verdicts = Array.from({ length: requests }, () => picker.onMiss('far', relay, 0))
