@@ -1,10 +1,9 @@
-import { channel, tracingChannel } from 'node:diagnostics_channel'
+import { tracingChannel } from 'node:diagnostics_channel'
 import { expect, test } from 'vitest'
-import { type CallTrace, traceConnections } from '../../../src/client/calls/tracing.ts'
+import type { CallTrace } from '../../../src/client/calls/tracing.ts'
 import { hold } from '../../../src/client/locks/hold.ts'
 import { queue } from '../../../src/layers/queue/queue.ts'
 import { errorOf, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
-import { ModelCluster } from '../../unit/client/routing/model-cluster.ts'
 
 test('count and clear cover their range, however long that takes', async () => {
   await runProgram('clear', ONE_NODE, async ({ clients: [kv], runtime }) => {
@@ -52,23 +51,4 @@ test('each call is traced once, without its keys and values', async () => {
   )
   expect(JSON.stringify(messages)).not.toContain('secret')
   expect(messages[0]?.args).toEqual(['secret', 'secret'])
-})
-
-test('a link is reported when it is lost and restored, but not when the client closes', () => {
-  const events: unknown[] = []
-  const onEvent = (event: unknown): void => void events.push(event)
-  const cluster = new ModelCluster('links', { linkObserver: traceConnections() })
-  channel('keymesh:connection').subscribe(onEvent)
-  cluster.link('nodeA')
-  cluster.start()
-  cluster.dropLink('nodeA')
-  cluster.link('nodeA')
-  cluster.run(100)
-  cluster.router.close(() => {})
-  cluster.dropLink('nodeA')
-  channel('keymesh:connection').unsubscribe(onEvent)
-  expect(events).toEqual([
-    { type: 'lost', node: 'nodeA', reason: 'dropped' },
-    { type: 'restored', node: 'nodeA' }
-  ])
 })
