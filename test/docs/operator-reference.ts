@@ -109,7 +109,8 @@ function formatMemoryLimits(): string {
     ['small writes in progress, and likewise large ones', 'admittedBytesMax'],
     ['large requests that are arriving or running', 'inputBytesMax'],
     ['replies that their callers have not read', 'outputBytesMax'],
-    ['the reply to one Redis command', 'redisReplyBytesMax']
+    ['the reply to one Redis command', 'redisReplyBytesMax'],
+    ['the keys of recently scanned ranges', 'directoryBytes']
   ]
   const machines = [2048, 1024, 512].map((mebibytes) => limitsForMemory(mebibytes * MIB))
   return formatTable(

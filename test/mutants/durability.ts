@@ -57,7 +57,7 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
           '    this.#write(batch, (fault) => {\n' +
           '      this.#flushing = false\n' +
           '      this.#store.room.flushBytes = 0\n' +
-          '      if (fault === undefined) for (const group of frozen) group.onFlushed()\n' +
+          '      if (fault === undefined) onFlushed()\n' +
           '      done(fault)\n' +
           '    })',
         to:
@@ -69,7 +69,7 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
           '      this.#write(metaWrites, (fault) => {\n' +
           '        this.#flushing = false\n' +
           '        this.#store.room.flushBytes = 0\n' +
-          '        if (fault === undefined) for (const group of frozen) group.onFlushed()\n' +
+          '        if (fault === undefined) onFlushed()\n' +
           '        done(fault)\n' +
           '      })\n' +
           '    })'
@@ -553,6 +553,42 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
         file: 'src/core/storage/log/log-recovery.ts',
         from: 'const end = { sequence, crc',
         to: 'const end = { sequence: this.#sequence, crc'
+      }
+    ]
+  },
+  {
+    id: 'M8810',
+    description: 'a page of keys lacks the changes of the flushes that end during its read',
+    detectedBy: 'test/unit/core/storage/cache/key-directory.test.ts',
+    edits: [
+      {
+        file: 'src/core/storage/cache/key-directory.ts',
+        from: 'for (const order of orders) covered',
+        to: 'for (const order of orders.slice(0, 1)) covered'
+      }
+    ]
+  },
+  {
+    id: 'M8811',
+    description: 'a page of keys is used although the state was replaced during its read',
+    detectedBy: 'test/unit/core/storage/cache/key-directory.test.ts',
+    edits: [
+      {
+        file: 'src/core/storage/cache/key-directory.ts',
+        from: 'if (orders.at(-1) !== this.unflushed) return',
+        to: ''
+      }
+    ]
+  },
+  {
+    id: 'M8812',
+    description: "the node's directory of keys outlives a snapshot",
+    detectedBy: 'test/unit/core/storage/index/key-index.slow.test.ts',
+    edits: [
+      {
+        file: 'src/core/storage/cache/group-cache.ts',
+        from: 'this.#nodeKeys.clear()',
+        to: ''
       }
     ]
   },

@@ -128,6 +128,7 @@ function openCache(
     rowMemoryLimits: limits,
     isIntact: isIntactRow,
     keyFilterMisses: limits.keyFilterMisses,
+    directoryBytes: limits.directoryBytes,
     hashSeed: random.fork('cache').below(2 ** 32),
     version: deps.versions.own
   })

@@ -53,6 +53,8 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   readonly outputBytesMax: number
   /** A group gets a Bloom filter of its keys after this many lookups of absent ones. */
   readonly keyFilterMisses: number
+  /** The memory for the keys of scanned ranges; see KeyDirectory. */
+  readonly directoryBytes: number
   /** The next four fields are documented in TransactionTimeouts. */
   readonly waitedForMsMax: number
   readonly partAgeMsMax: number
@@ -134,6 +136,7 @@ export const NODE_LIMITS: NodeLimits = {
   inputBytesMax: 128 * MIB,
   outputBytesMax: 256 * MIB,
   keyFilterMisses: 256,
+  directoryBytes: 32 * MIB,
   waitedForMsMax: SLOW_REPLY_MS,
   partAgeMsMax: FAILOVER_MS,
   forgetMs: 1_000,
@@ -252,6 +255,7 @@ export function limitsForMemory(memoryBytes: number): NodeLimits {
     writeBufferBytes: Math.max(WRITE_BUFFER_BYTES_MIN, scale(NODE_LIMITS.writeBufferBytes)),
     ...tables,
     locationCacheBytes: scale(NODE_LIMITS.locationCacheBytes),
+    directoryBytes: scale(NODE_LIMITS.directoryBytes),
     nodeRecentBytesMax: Math.max(recentBytesMax, scale(nodeRecentBytesMax)),
     redisThreadsMax: Math.max(1, scale(NODE_LIMITS.redisThreadsMax))
   }

@@ -15,8 +15,8 @@ import type { Table, UsedRow } from '../state/rows/rows.ts'
 import { FlushedRows } from './cache/flushed-rows.ts'
 import { GroupCache, type GroupCacheDeps } from './cache/group-cache.ts'
 import { GroupView, type StateEntry, withSubKey } from './cache/group-view.ts'
+import { DirectoryBudget } from './cache/key-directory.ts'
 import { KeyFilterBudget } from './cache/key-filter.ts'
-import { KeyOrderBudget } from './cache/key-order-cache.ts'
 import {
   type RangeCallback,
   type RangeOptions,
@@ -25,7 +25,7 @@ import {
   readCachedRange,
   readRange
 } from './cache/range-read.ts'
-import { RecordCache } from './cache/record-cache.ts'
+import { RecordCache, type Slot } from './cache/record-cache.ts'
 import {
   openRowMemory,
   ROW_MEMORY_LIMITS,
@@ -39,8 +39,7 @@ import { CompactionScheduler } from './compaction/scheduler.ts'
 import { LargeRowSizes } from './compaction/stale-data.ts'
 import { fetchAll } from './disk/fetch-all.ts'
 import { StoreNewer } from './errors.ts'
-import { DeletedHeads } from './index/deleted-heads.ts'
-import { type FirstKeys, type FirstKeysQuery, FirstKeysRead } from './index/first-keys.ts'
+import { type FirstKeys, type FirstKeysQuery, NodeKeys } from './index/first-keys.ts'
 import { KeyIndex } from './index/key-index.ts'
 import type { Pointer } from './layout/store-keys.ts'
 import {
@@ -97,6 +96,8 @@ export interface WriteBackCacheOptions {
   readonly onFault: (fault: DiskFault) => void
   /** The memory for caching records that are already in the store. Default 16 MiB. */
   readonly cacheBytes?: number
+  /** The memory for the keys of scanned ranges; see KeyDirectory. Default 4 MiB. */
+  readonly directoryBytes?: number
   /** Seeds the hash of keys in memory. It must be unpredictable if users choose the keys. */
   readonly hashSeed?: number
   /** The number of lookups of absent keys after which a group gets a KeyFilter. Default: never. */
@@ -125,7 +126,7 @@ interface Copy extends Pointer {
   readonly target: GroupCache
 }
 
-const KEY_ORDER_BYTES = 4 * 1024 * 1024
+const DIRECTORY_BYTES = 4 * 1024 * 1024
 const KEY_FILTER_BYTES = 12 * 1024 * 1024
 const PREFETCH_BYTES_MAX = 32 * 1024 * 1024
 const CACHE_BYTES = 16 * 1024 * 1024
@@ -140,7 +141,8 @@ export class WriteBackCache {
   readonly #cleaner: StaleDataCleaner
   readonly #recordCache: RecordCache
   readonly #rowMemory: RowMemory
-  readonly #keyOrderBudget = new KeyOrderBudget(KEY_ORDER_BYTES)
+  readonly #directoryBudget: DirectoryBudget
+  readonly #nodeKeys: NodeKeys
   readonly #largeRowSizes = new LargeRowSizes()
   readonly #keyFilterBudget: KeyFilterBudget
   readonly #onFault: (fault: DiskFault) => void
@@ -148,8 +150,6 @@ export class WriteBackCache {
   readonly #groups = new Map<GroupId, GroupCache>()
   readonly #dirty = new Set<GroupId>()
   #flushing = false
-  #storeChanges = 0
-  readonly #deletedHeads = new DeletedHeads()
   #isClosing = false
   #purge: Iterator<void> | undefined
   #version: number
@@ -204,6 +204,16 @@ export class WriteBackCache {
         store.writeInBackground(this.keyIndex.withEntries(batch), done)
     })
     this.keyIndex = new KeyIndex({ rows, values: store, queue: this.#queue, onFault })
+    this.#directoryBudget = new DirectoryBudget(options.directoryBytes ?? DIRECTORY_BYTES)
+    this.#nodeKeys = new NodeKeys({
+      rows,
+      index: this.keyIndex,
+      budget: this.#directoryBudget,
+      unflushedSlots: () => this.#unflushedSlots(),
+      generationOf: (group) => this.#group(group).generation,
+      prefetch: (used, done) => this.prefetch(used, done, PAGE_BYTES),
+      onFault
+    })
     this.#cleaner = new StaleDataCleaner(rows, this.#queue, options.onFault)
     this.setVersion(WRITTEN_VERSION_MIN)
     this.#cleaner.start()
@@ -254,8 +264,11 @@ export class WriteBackCache {
 
   /** The latest value of each row that is not in the store yet. */
   *unflushedRows(): Iterable<UnflushedRow> {
-    for (const group of this.#groups.values())
-      for (const { value } of group.unflushedSlots) if (value !== undefined) yield value
+    for (const { value } of this.#unflushedSlots()) if (value !== undefined) yield value
+  }
+
+  #unflushedSlots(): Slot[] {
+    return [...this.#groups.values()].flatMap((group) => [...group.unflushedSlots])
   }
 
   /** The size of the state on disk, or Infinity until it has been estimated. */
@@ -371,8 +384,12 @@ export class WriteBackCache {
     this.#dirty.clear()
     const batch: RowWrite[] = [...nodeRecords]
     for (const group of frozen) group.freeze(batch)
-    if (batch.length === 0) {
+    const onFlushed = (): void => {
       for (const group of frozen) group.onFlushed()
+      if (frozen.length > 0) this.#nodeKeys.onFlushed()
+    }
+    if (batch.length === 0) {
+      onFlushed()
       done(undefined)
       return
     }
@@ -381,7 +398,7 @@ export class WriteBackCache {
     this.#write(batch, (fault) => {
       this.#flushing = false
       this.#store.room.flushBytes = 0
-      if (fault === undefined) for (const group of frozen) group.onFlushed()
+      if (fault === undefined) onFlushed()
       done(fault)
     })
   }
@@ -413,23 +430,16 @@ export class WriteBackCache {
     return readCachedRange(this.#group(group), options)
   }
 
-  /** Finds the first user keys of `groups` in the key index; see FirstKeysRead. */
+  /**
+   * Finds the first user keys of `groups`. `done` gets them as they are at that call, which is
+   * synchronous if they are in memory. It gets undefined if the key index cannot tell them.
+   */
   readFirstKeys(
     groups: readonly GroupId[],
     query: FirstKeysQuery,
     done: (keys: FirstKeys | undefined) => void
   ): void {
-    const deps = {
-      rows: this.#rows,
-      index: this.keyIndex,
-      deletedHeads: this.#deletedHeads,
-      storeChanges: () => this.#storeChanges,
-      prefetch: (rows: readonly UsedRow[], end: () => void) => this.prefetch(rows, end, PAGE_BYTES),
-      onFault: this.#onFault
-    }
-    const caches = new Map<GroupId, GroupCache>()
-    for (const group of groups) caches.set(group, this.#group(group))
-    new FirstKeysRead(deps, caches, query, done).start()
+    this.#nodeKeys.read(groups, query, done)
   }
 
   /** Estimates the disk space of a range of the group's rows. */
@@ -582,16 +592,13 @@ export class WriteBackCache {
       store: this.#store,
       cache: this.#recordCache,
       rowMemory: this.#rowMemory,
-      keyOrderBudget: this.#keyOrderBudget,
+      directoryBudget: this.#directoryBudget,
+      nodeKeys: this.#nodeKeys,
       keyFilterBudget: this.#keyFilterBudget,
       largeRowSizes: this.#largeRowSizes,
       isIntact: this.#isIntact,
       onDamage: this.#onFault,
-      onDirty,
-      onStoreChanged: (): void => {
-        this.#storeChanges++
-        this.#deletedHeads.clear()
-      }
+      onDirty
     }
     const opened = new GroupCache(group, deps)
     this.#groups.set(group, opened)

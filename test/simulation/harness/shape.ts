@@ -181,6 +181,7 @@ function drawTiny(random: Random): Partial<NodeLimits> {
     flushMs: 100 + random.below(2_000),
     flushBytes: 2_048,
     keyFilterMisses: 8,
+    directoryBytes: 2_048,
     logEntriesKept: random.below(2) === 0 ? 0 : random.below(50),
     tailBytesMax: 512,
     busyEntriesPerTick: 1,

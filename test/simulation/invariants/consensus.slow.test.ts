@@ -6,7 +6,11 @@ import { UNKNOWN_INDEX } from '../../../src/core/raft/loss.ts'
 import type { Entry, Message, Ready } from '../../../src/core/raft/types.ts'
 import type { LogReplica } from '../../../src/core/replication/log/log-replica.ts'
 import { decodeBody, encodeBody } from '../../../src/core/state/log/log-entry.ts'
+import { DATA_PREFIX } from '../../../src/core/state/rows/row-keys.ts'
+import type { GroupCache } from '../../../src/core/storage/cache/group-cache.ts'
+import { prefixRange } from '../../../src/core/storage/layout/store-keys.ts'
 import { segmentName } from '../../../src/core/storage/log/log-segments.ts'
+import type { WriteBackCache } from '../../../src/core/storage/write-back-cache.ts'
 import { SimulatedDisk } from '../../../src/testing/simulation/disk.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { Simulator } from '../../../src/testing/simulation/simulator.ts'
@@ -227,6 +231,19 @@ test('ignores a state that is marked as corrupted', () => {
   cluster.invariants.markCorrupted(followers[0].name)
   patchBodies(replicaOf(followers[0]), (body) => withValue(body, 'rot'))
   expect(request(cluster, 'put')).toBe(true)
+})
+
+test('detects a directory of keys that misses a write', () => {
+  const { cluster, leader } = startCluster('directory')
+  const cache = leader.server?.services.cache as WriteBackCache
+  const options = { range: prefixRange(DATA_PREFIX), limit: 9, cachesKeys: true }
+  cache.readRange(1, options, () => {})
+  cluster.run(100)
+  expect(cache.readCachedRange(1, options)?.entries).toHaveLength(1)
+  const { directory } = cache.table(1) as GroupCache
+  directory.onChange = () => {}
+  expect(request(cluster, 'increment')).toBe(true)
+  expect(() => cache.readCachedRange(1, options)).toThrow(/directory of keys lacks row "kcount"/)
 })
 
 test('detects an acknowledgement or vote that is not synced', () => {

@@ -21,9 +21,8 @@ import type { ValueHead } from '../values/head-cache.ts'
 import { OffloadedRow, type RowWrite, type UnflushedRow } from '../values/offloaded-row.ts'
 import type { SeparatedStore } from '../values/separated-store.ts'
 import type { PrefetchBudget } from '../values/value-reader.ts'
-import { ChangeOrder } from './change-order.ts'
+import { type DirectoryBudget, KeyDirectory } from './key-directory.ts'
 import { KeyFilter, type KeyFilterBudget } from './key-filter.ts'
-import { type KeyOrderBudget, KeyOrderCache } from './key-order-cache.ts'
 import { isCacheable, type RecordCache, RecordMap, type Slot, slotBytes } from './record-cache.ts'
 import { HeldRows, type RowMemory } from './row-memory.ts'
 
@@ -37,18 +36,20 @@ const SHORT_KEY_BYTES = 128
 export const keyCopyBytes = (userKey: Uint8Array): number =>
   KEY_COPIES * Math.max(0, userKey.length - SHORT_KEY_BYTES)
 const ANY_HEAD = (): boolean => true
+/** A scan reads all values of the keys in a group's directory in one turn, so they must be small. */
+const isListable = ({ value }: Slot): boolean => value === undefined || isCacheable(value)
 
 export interface GroupCacheDeps {
   readonly store: SeparatedStore
   readonly cache: RecordCache
   readonly rowMemory: RowMemory
-  readonly keyOrderBudget: KeyOrderBudget
+  readonly directoryBudget: DirectoryBudget
+  /** See NodeKeys. */
+  readonly nodeKeys: { onChange(slot: Slot): void; clear(): void }
   readonly keyFilterBudget: KeyFilterBudget
   readonly largeRowSizes: LargeRowSizes
   readonly isIntact: (key: Uint8Array, record: Uint8Array) => boolean
   readonly onDirty: () => void
-  /** Called when a flush has ended, or the group's state has been replaced. */
-  readonly onStoreChanged: () => void
   readonly onDamage: (damage: StateDamaged) => void
 }
 
@@ -58,9 +59,8 @@ export interface GroupCacheDeps {
  */
 export class GroupCache implements Table {
   readonly group: GroupId
-  readonly keyOrder: KeyOrderCache
-  /** The changes of the next flush and of the one in progress. */
-  unflushed: ChangeOrder = new ChangeOrder((slot) => this.#valueOf(slot))
+  /** Its `unflushed` has all changes of the next flush and of the one in progress. */
+  readonly directory: KeyDirectory
   readonly #store: SeparatedStore
   readonly #cache: RecordCache
   readonly #records: RecordMap
@@ -69,7 +69,7 @@ export class GroupCache implements Table {
   readonly #largeRowSizes: LargeRowSizes
   readonly #isIntact: GroupCacheDeps['isIntact']
   readonly #onDirty: () => void
-  readonly #onStoreChanged: () => void
+  readonly #nodeKeys: GroupCacheDeps['nodeKeys']
   readonly #onDamage: GroupCacheDeps['onDamage']
   #generation: Generation
   #prefix: Uint8Array
@@ -109,10 +109,10 @@ export class GroupCache implements Table {
   constructor(group: GroupId, deps: GroupCacheDeps) {
     const { store } = deps
     this.group = group
-    this.keyOrder = new KeyOrderCache(deps.keyOrderBudget)
+    this.directory = new KeyDirectory(deps.directoryBudget, isListable)
     this.#store = store
     this.#cache = deps.cache
-    this.#records = new RecordMap(deps.cache)
+    this.#records = new RecordMap(deps.cache, group)
     this.#rowMemory = deps.rowMemory
     this.#dirtyRows = new HeldRows(deps.rowMemory)
     this.#flushingRows = new HeldRows(deps.rowMemory)
@@ -120,7 +120,7 @@ export class GroupCache implements Table {
     this.#largeRowSizes = deps.largeRowSizes
     this.#isIntact = deps.isIntact
     this.#onDirty = deps.onDirty
-    this.#onStoreChanged = deps.onStoreChanged
+    this.#nodeKeys = deps.nodeKeys
     this.#onDamage = deps.onDamage
     const stored = store.get(pointerKey(group))
     const pointer = stored === undefined ? undefined : GROUP_POINTER.decode(stored)
@@ -174,7 +174,7 @@ export class GroupCache implements Table {
     const slot = this.#records.find(key)
     if (slot !== undefined) {
       if (part === 'whole' && this.quarantine?.valueAt(key)) throw this.reportBadRow(key)
-      return this.#valueOf(slot)
+      return this.readSlot(slot)
     }
     if (this.quarantine?.covers(key)) return this.#getQuarantined(key, part)
     if (part === 'head' && isBlockKey(key)) return this.#headOfBlock(key)
@@ -280,7 +280,8 @@ export class GroupCache implements Table {
     return stored
   }
 
-  #valueOf({ key, value }: Slot): Uint8Array | undefined {
+  /** Throws DiskFault. */
+  readSlot({ key, value }: Slot): Uint8Array | undefined {
     if (!(value instanceof OffloadedRow)) return value
     const row = value.read()
     if (row === undefined) throw this.reportBadRow(key)
@@ -291,7 +292,6 @@ export class GroupCache implements Table {
   set(key: Uint8Array, value: UnflushedRow | undefined): void {
     if (this.#switching) panic(`group ${this.group} was changed while its state is being replaced`)
     if (this.#dirty.length === 0) this.#onDirty()
-    this.keyOrder.onChange(key, value)
     this.quarantine?.onWritten(key)
     const slot = this.#records.find(key)
     const before = slot?.value?.length
@@ -302,7 +302,11 @@ export class GroupCache implements Table {
     const row = isBytes ? this.#rowMemory.offloadIfFull(value) : value
     if (row !== undefined) this.#dirtyRows.add(row)
     const added = this.#records.set(key, row, this.#flushNumber)
-    if (keepsValue) this.#keepingValues.add(added ?? (slot as Slot))
+    const changed = added ?? (slot as Slot)
+    if (keepsValue) this.#keepingValues.add(changed)
+    const isOverwrite = before !== undefined && value !== undefined
+    if (!isOverwrite) this.#nodeKeys.onChange(changed)
+    if (!isOverwrite || !isListable(changed)) this.directory.onChange(changed)
     if (isBlockKey(key)) this.#dirtyBlockBytes += (value?.length ?? 0) - (added ? 0 : (before ?? 0))
     if (added === undefined) this.#dirtyBytes += (value?.length ?? 0) - (before ?? 0)
     else {
@@ -313,7 +317,7 @@ export class GroupCache implements Table {
       added.replacedBytes = known ?? (isUncached ? this.#largeRowSizes.get(added.hash) : undefined)
       this.#uncached = undefined
       this.#dirty.push(added)
-      this.unflushed.add(added)
+      this.directory.unflushed.add(added)
       if (key[0] === DATA_PREFIX[0]) this.#keyCopyBytes += keyCopyBytes(key)
       // `slotBytes` counts a key twice. The disk gets it once, unless the value goes to a file.
       else this.#memoryOnlyBytes += Math.max(0, key.length - (value?.length ?? 0))
@@ -369,8 +373,7 @@ export class GroupCache implements Table {
     this.quarantine?.onFlushed(this.#flushing ?? NONE)
     if (this.quarantine?.isEmpty) this.quarantine = undefined
     this.#flushing = undefined
-    this.unflushed = this.unflushed.continueWith(this.#dirty)
-    this.#onStoreChanged()
+    this.directory.onFlushed(this.#dirty)
     this.#flushingRows.clear()
   }
 
@@ -435,13 +438,12 @@ export class GroupCache implements Table {
     this.#keyCopyBytes = 0
     this.#memoryOnlyBytes = 0
     this.#flushing = undefined
-    this.unflushed = new ChangeOrder((slot) => this.#valueOf(slot))
-    this.#onStoreChanged()
     this.#records.clear()
     this.#keepingValues.clear()
     this.#uncached = undefined
     this.#storedKeys.clear()
-    this.keyOrder.clear()
+    this.directory.clear()
+    this.#nodeKeys.clear()
     this.#store.forgetLocations(this.group)
     this.#switching = false
     this.#isAbandoned = false

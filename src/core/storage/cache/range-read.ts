@@ -14,9 +14,10 @@ import { transientSlab } from '../../../base/protocol/encoding/slab.ts'
 import { keyAfter } from '../../../base/protocol/reads/scan.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'
 import { PREFIX_BYTES, rangeAfter, rangeUpTo, stateKey, subKeyOf } from '../layout/store-keys.ts'
-import { keyOfText } from '../structures/key-text.ts'
-import type { Change, FirstChanges } from './change-order.ts'
+import { keyOfText, keyText } from '../structures/key-text.ts'
+import { OffloadedRow } from '../values/offloaded-row.ts'
 import type { GroupCache } from './group-cache.ts'
+import { type ListedKey, SPARE_KEYS } from './key-directory.ts'
 import { isCacheable } from './record-cache.ts'
 
 /** One page of a key range, read at a single moment and sorted in the range's direction. */
@@ -50,6 +51,21 @@ export interface RangeOptions {
   readonly project?: (value: Uint8Array) => Uint8Array
 }
 
+interface StoredRead extends RangeOptions {
+  /** If the values are small, this many rows beyond `limit` are read for the directory. */
+  readonly spareRows: number
+}
+
+/** A key without its group prefix, and its new value, which is undefined for a delete. */
+type Change = readonly [key: Uint8Array, value: Uint8Array | undefined]
+
+interface FirstChanges {
+  /** In the direction of the range. */
+  readonly changes: readonly Change[]
+  /** The key of the last of them, if the range has further changes. */
+  readonly last: Uint8Array | undefined
+}
+
 /**
  * The maximum bytes taken from the store by a read with `project`. Other reads stop at PAGE_BYTES.
  */
@@ -74,39 +90,39 @@ export function readRange(
   options: RangeOptions,
   done: RangeCallback
 ): void {
-  const { entries, rest } = readKnownStart(group, options)
-  readStored(store, group, { ...options, range: rest }, (fault, page) => {
+  const { range, limit, cachesKeys } = options
+  const { directory } = group
+  const { keys, rest } = directory.knownStart(range, cachesKeys && !group.isCold ? limit - 1 : 0)
+  const entries = orFault(() => readKeys(group, keys))
+  // The known keys have all been deleted, as at the head of a queue.
+  const isDrained = cachesKeys && rest !== range && directory.knownStart(range, 1).keys.length === 0
+  const spareRows = isDrained ? SPARE_KEYS : 0
+  readStored(store, group, { ...options, range: rest, spareRows }, (fault, page) => {
     if (entries instanceof DiskFault) done(entries, EMPTY_PAGE)
     else if (fault !== undefined || entries.length === 0) done(fault, page)
     else done(undefined, { entries: entries.concat(page.entries), next: page.next })
   })
 }
 
-/** Reads as much of the beginning of the range as needs no iterator. */
-function readKnownStart(
-  group: GroupCache,
-  { range, limit, cachesKeys }: RangeOptions
-): { readonly entries: RangePage['entries'] | DiskFault; readonly rest: KeyRange } {
-  const keysMax = cachesKeys && !group.isCold ? limit - 1 : 0
-  const { keys, rest } = group.keyOrder.knownStart(range, keysMax)
+function orFault<T>(read: () => T): T | DiskFault {
   try {
-    return { entries: readKeys(group, keys), rest }
+    return read()
   } catch (error) {
     if (!(error instanceof DiskFault)) throw error
-    return { entries: error, rest }
+    return error
   }
 }
 
 function readStored(
   store: StateStore,
   group: GroupCache,
-  options: RangeOptions,
+  options: StoredRead,
   done: RangeCallback
 ): void {
   const { range } = options
   const { reverse = false } = range
   const order = reverse ? descending : ascending
-  const unflushed = firstChanges(group, options)
+  const unflushed = orFault(() => firstChanges(group, options))
   if (unflushed instanceof DiskFault) return done(unflushed, EMPTY_PAGE)
   const { changes, last: lastChanged } = unflushed
   const budget = new ReadBudget(options, changes)
@@ -116,7 +132,6 @@ function readStored(
   const entries: (readonly [Uint8Array, Uint8Array])[] = []
   const fail = (fault: DiskFault | undefined): void => {
     view.release()
-    endFill?.()
     done(fault, EMPTY_PAGE)
   }
   const end = (last: Uint8Array | undefined): void => {
@@ -155,35 +170,43 @@ function takeEntry(
   return [subKey, project?.(value) ?? value]
 }
 
+/** A copy of the unflushed changes that the page may need. Throws DiskFault. */
 function firstChanges(
-  { unflushed }: GroupCache,
-  { range, limit, isOnlyPage }: RangeOptions
-): FirstChanges | DiskFault {
-  try {
-    return unflushed.first(range, limit, isOnlyPage ? Infinity : Math.max(limit, DELETES_PER_PAGE))
-  } catch (error) {
-    if (!(error instanceof DiskFault)) throw error
-    return error
+  group: GroupCache,
+  { range, limit, spareRows, isOnlyPage }: StoredRead
+): FirstChanges {
+  const deletesMax = isOnlyPage ? Infinity : Math.max(limit, DELETES_PER_PAGE)
+  const changes: Change[] = []
+  let puts = 0
+  let loadedBytes = 0
+  for (const slot of group.directory.unflushed.within(range)) {
+    if (slot.value === undefined && !slot.mayBeStored) continue
+    const isFull = puts === limit + spareRows || changes.length - puts === deletesMax
+    if (isFull || loadedBytes >= PAGE_BYTES) return { changes, last: changes.at(-1)?.[0] }
+    changes.push([slot.key, group.readSlot(slot)])
+    if (slot.value instanceof OffloadedRow) loadedBytes += slot.value.length
+    if (slot.value !== undefined) puts++
   }
+  return { changes, last: undefined }
 }
 
 /**
- * Returns the function that passes a page to the key order cache. Even if its keys are not to be
- * cached, the next read can begin after the deleted rows that precede them.
+ * Returns the function that passes a page to the directory. Even if its keys are not to be cached,
+ * the next read can begin after the deleted rows that precede them.
  */
 function beginFill(
-  { keyOrder }: GroupCache,
+  { group, directory }: GroupCache,
   { range, cachesKeys }: RangeOptions,
   changes: readonly Change[]
-): ((page?: RangePage, hasLargeValues?: boolean) => void) | undefined {
+): ((page: RangePage, hasLargeValues: boolean) => void) | undefined {
   const hasDeletes = changes.some(([, value]) => value === undefined)
   if (range.skip || !(cachesKeys || hasDeletes)) return undefined
-  const end = keyOrder.beginFill(range)
-  return (page, hasLargeValues) => {
-    const keys = page?.entries.map(([key]) => key)
-    const first = keys?.[0]
-    if (first === undefined || (cachesKeys && !hasLargeValues)) end(keys, page?.next)
-    else end(hasDeletes ? [] : undefined, range.reverse ? keyAfter(first) : first)
+  const end = directory.beginFill(range)
+  const toListed = ([key]: Change): ListedKey => ({ text: keyText(key), group })
+  return ({ entries, next }, hasLargeValues) => {
+    const first = entries[0]?.[0]
+    if (first === undefined || (cachesKeys && !hasLargeValues)) end(entries.map(toListed), next)
+    else if (hasDeletes) end([], range.reverse ? keyAfter(first) : first)
   }
 }
 
@@ -268,16 +291,17 @@ export function readCachedRange(
   group: GroupCache,
   { range, limit }: RangeOptions
 ): RangePage | undefined {
-  const keys = group.keyOrder.find(range, limit)
-  if (group.isCold && keys?.some((key) => group.needsStore(keyOfText(key)))) return undefined
-  const entries = keys && readKeys(group, keys)
-  const last = entries?.[limit - 1]?.[0]
-  return entries && { entries, next: last === undefined || range.reverse ? last : keyAfter(last) }
+  const { keys, isWhole } = group.directory.knownStart(range, limit)
+  if (!isWhole && keys.length < limit) return undefined
+  if (group.isCold && keys.some(({ text }) => group.needsStore(keyOfText(text)))) return undefined
+  const entries = readKeys(group, keys)
+  const last = entries[limit - 1]?.[0]
+  return { entries, next: last === undefined || range.reverse ? last : keyAfter(last) }
 }
 
-/** Reads keys that the key order cache lists. Throws DiskFault. */
-function readKeys(group: GroupCache, texts: readonly string[]): RangePage['entries'] {
-  return texts.map((text) => {
+/** Throws DiskFault. */
+function readKeys(group: GroupCache, keys: readonly ListedKey[]): RangePage['entries'] {
+  return keys.map(({ text }) => {
     const key = keyOfText(text)
     const value = group.get(key)
     if (value === undefined) throw group.reportBadRow(key)
@@ -287,7 +311,7 @@ function readKeys(group: GroupCache, texts: readonly string[]): RangePage['entri
 
 /** Tracks how much one range read has taken from the store. */
 class ReadBudget {
-  readonly #options: RangeOptions
+  readonly #options: StoredRead
   /** The stored rows of these keys are outdated, and do not count towards the page size. */
   readonly #changes: readonly Change[]
   #rows = 0
@@ -297,7 +321,7 @@ class ReadBudget {
   #size = 0
   hasLargeValues: boolean
 
-  constructor(options: RangeOptions, changes: readonly Change[]) {
+  constructor(options: StoredRead, changes: readonly Change[]) {
     this.#options = options
     this.hasLargeValues = changes.some(([, value]) => value !== undefined && !isCacheable(value))
     this.#changes = changes
@@ -314,7 +338,8 @@ class ReadBudget {
 
   /** How many rows to read next; 0 if the page is full. */
   get nextRows(): number {
-    const { limit, size, project } = this.#options
+    const { limit: needed, spareRows, size, project } = this.#options
+    const limit = needed + (this.#rows >= needed && !this.hasLargeValues ? spareRows : 0)
     if (this.#bytes >= (project === undefined ? PAGE_BYTES : PROJECTED_BYTES_MAX)) return 0
     if (this.#rows >= limit) return 0
     // The steps double in size while they find only deleted rows.

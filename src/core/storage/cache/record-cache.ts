@@ -1,9 +1,11 @@
 import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { isHistoryKey } from '../../state/rows/row-keys.ts'
 import { hashKey, KeyTable } from '../structures/key-table.ts'
 import { OffloadedRow, type UnflushedRow } from '../values/offloaded-row.ts'
 
 export interface Slot {
+  readonly group: GroupId
   key: Uint8Array
   readonly hash: number
   /** Undefined if the key was deleted, or is known to be absent. */
@@ -48,6 +50,7 @@ export function slotBytes({ key, value }: Slot): number {
  */
 export class RecordMap {
   readonly #cache: RecordCache
+  readonly #group: GroupId
   #slots = new KeyTable<Slot>()
   #cleanBytes = 0
   /** The number of the last durable flush. A slot is clean if its `flush` is at most this. */
@@ -57,7 +60,8 @@ export class RecordMap {
   #lastHash = 0
   #lastSlot: Slot | undefined
 
-  constructor(cache: RecordCache) {
+  constructor(cache: RecordCache, group: GroupId) {
+    this.#group = group
     this.#cache = cache
     cache.register(this)
   }
@@ -141,6 +145,7 @@ export class RecordMap {
 
   #add(key: Uint8Array, value: UnflushedRow | undefined, flush: number): Slot {
     const slot = {
+      group: this.#group,
       key,
       hash: this.#lastHash,
       value,

@@ -1,4 +1,3 @@
-import { probe } from '../../../base/platform/code-probe.ts'
 import type { DiskFault } from '../../../base/platform/disk.ts'
 import {
   isLastPage,
@@ -7,13 +6,22 @@ import {
   readLatestPage,
   type StateStore
 } from '../../../base/platform/state-store.ts'
-import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { keyAfter } from '../../../base/protocol/reads/scan.ts'
+import { DATA_PREFIX } from '../../state/rows/row-keys.ts'
 import type { RecordPart, UsedRow } from '../../state/rows/rows.ts'
-import type { ChangeOrder } from '../cache/change-order.ts'
-import type { GroupCache } from '../cache/group-cache.ts'
+import {
+  type DirectoryBudget,
+  type EndFill,
+  KeyDirectory,
+  type ListedKey,
+  SPARE_KEYS
+} from '../cache/key-directory.ts'
+import type { Slot } from '../cache/record-cache.ts'
 import { decodeEntry, entryRange } from '../layout/index-keys.ts'
-import type { DeletedHeads } from './deleted-heads.ts'
+import type { Generation } from '../layout/store-keys.ts'
+import { keyOfText, keyText } from '../structures/key-text.ts'
+import { attempt } from '../values/value-files.ts'
 import type { KeyIndex } from './key-index.ts'
 
 /** The keys that several groups have at the beginning of a range, as they are at one moment. */
@@ -33,179 +41,134 @@ export interface FirstKeysQuery {
   readonly part: RecordPart
 }
 
-interface FirstKeysDeps {
+interface NodeKeysDeps {
   readonly rows: StateStore
   readonly index: KeyIndex
-  readonly deletedHeads: DeletedHeads
-  /** Rises whenever unflushed changes are forgotten, or a group gets other rows. */
-  readonly storeChanges: () => number
+  readonly budget: DirectoryBudget
+  /** Those of all groups. */
+  readonly unflushedSlots: () => readonly Slot[]
+  /** Throws DiskFault. */
+  readonly generationOf: (group: GroupId) => Generation
   /** As in WriteBackCache. */
   readonly prefetch: (rows: readonly UsedRow[], done: () => void) => boolean
   readonly onFault: (fault: DiskFault) => void
 }
 
-/** The unflushed changes of a group at one time, or at several. */
-interface Changes {
-  readonly group: number
-  readonly unflushed: ChangeOrder
+interface Read {
+  readonly groups: readonly GroupId[]
+  readonly query: FirstKeysQuery
+  readonly done: (keys: FirstKeys | undefined) => void
+  pageCount: number
+  hasPrefetched: boolean
 }
 
-const ATTEMPTS_MAX = 3
-/** The last key of a page may have an entry in another generation, so it is left for the next. */
-const SPARE_ENTRIES = 2
-/** A page of mostly deleted keys is read again with this many times the entries. */
-const PAGE_GROWTH = 16
+/** If deleted keys leave too few in a page, the next has this many times the entries. */
+const PAGE_GROWTH = 8
 const GROWN_ENTRIES_MAX = 1_024
 /** Beyond this many pages of deleted keys, the caller goes on with another read. */
 const PAGES_MAX = 16
+/** After this many flushes without a read, writes no longer keep the directory up to date. */
+const IDLE_FLUSHES_MAX = 256
 
-/** One read of the key index, which the unflushed changes of the groups complete. */
-export class FirstKeysRead {
-  readonly #deps: FirstKeysDeps
-  readonly #groups: ReadonlyMap<number, GroupCache>
-  readonly #query: FirstKeysQuery
-  readonly #done: (keys: FirstKeys | undefined) => void
-  #attempts = 0
-  #pageCount = 0
-  #hasPrefetched = false
+const isUserSlot = ({ key }: Slot): boolean => key[0] === DATA_PREFIX[0]
 
-  /** `done` gets the keys as they are at that call, or undefined if the index cannot tell them. */
-  constructor(
-    deps: FirstKeysDeps,
-    groups: ReadonlyMap<number, GroupCache>,
-    query: FirstKeysQuery,
-    done: (keys: FirstKeys | undefined) => void
-  ) {
+/** The user keys of all groups in one order: a directory, which is filled from the key index. */
+export class NodeKeys {
+  readonly #deps: NodeKeysDeps
+  readonly #directory: KeyDirectory
+  /** The build of the index that has filled the directory. Undefined while that is not in use. */
+  #build: number | undefined
+  #idleFlushes = 0
+
+  constructor(deps: NodeKeysDeps) {
     this.#deps = deps
-    this.#groups = groups
-    this.#query = query
-    this.#done = done
+    this.#directory = new KeyDirectory(deps.budget)
   }
 
-  start(): void {
-    if (++this.#attempts > ATTEMPTS_MAX) this.#done(undefined)
-    else this.#readPage(this.#query.limit + SPARE_ENTRIES)
+  /** Call after each change that may have created or deleted a row. */
+  onChange(slot: Slot): void {
+    if (this.#build === undefined || !isUserSlot(slot)) return
+    this.#directory.unflushed.add(slot)
+    this.#directory.onChange(slot)
   }
 
-  #readPage(limit: number): void {
-    const { rows, index, deletedHeads, storeChanges, onFault } = this.#deps
+  onFlushed(): void {
+    if (this.#build === undefined) return
+    if (++this.#idleFlushes > IDLE_FLUSHES_MAX) this.clear()
+    else this.#directory.onFlushed(this.#deps.unflushedSlots().filter(isUserSlot))
+  }
+
+  /** Call when the state of a group is replaced, dropped or reverted. */
+  clear(): void {
+    this.#build = undefined
+    this.#directory.clear()
+  }
+
+  read(groups: Read['groups'], query: FirstKeysQuery, done: Read['done']): void {
+    this.#advance({ groups, query, done, pageCount: 0, hasPrefetched: false })
+  }
+
+  /** Every answer comes from the directory, so it is current whatever the read has waited for. */
+  #advance(read: Read): void {
+    const { range, limit, part } = read.query
+    if (!this.#open()) return read.done(undefined)
+    const { keys, rest, isWhole } = this.#directory.knownStart(range, limit)
+    if (!isWhole && keys.length < limit) {
+      if (read.pageCount < PAGES_MAX) return this.#readPage(read, rest, limit - keys.length)
+      if (rest === range) return read.done(undefined)
+    }
+    const rows: UsedRow[] = []
+    for (const { group, text } of keys)
+      if (read.groups.includes(group)) rows.push({ group, key: keyOfText(text), part })
+    if (!read.hasPrefetched && this.#deps.rows.isCold()) {
+      read.hasPrefetched = true
+      if (this.#deps.prefetch(rows, () => this.#advance(read))) return
+    }
+    read.done({ rows, bound: isWhole ? undefined : range.reverse ? rest.lt : rest.gte })
+  }
+
+  /** Puts the directory into use. Returns false while the index is incomplete. */
+  #open(): boolean {
+    const { index, unflushedSlots } = this.#deps
     const build = index.completeBuild
-    if (build === undefined) return this.#done(undefined)
-    const before: Changes[] = []
-    for (const { group, unflushed } of this.#groups.values()) before.push({ group, unflushed })
-    const storeChangesBefore = storeChanges()
-    const range = deletedHeads.rest(this.#groups, this.#query.range)
-    this.#pageCount++
+    this.#idleFlushes = 0
+    if (build !== this.#build) {
+      this.clear()
+      this.#build = build
+      if (build !== undefined) for (const slot of unflushedSlots()) this.onChange(slot)
+    }
+    return build !== undefined
+  }
+
+  #readPage(read: Read, range: KeyRange, missing: number): void {
+    const { rows, onFault } = this.#deps
+    const least = missing + SPARE_KEYS
+    const grown = least * PAGE_GROWTH ** read.pageCount++
+    const limit = Math.max(least, Math.min(grown, GROWN_ENTRIES_MAX))
+    const endFill = this.#directory.beginFill(range)
     readLatestPage(rows, entryRange(range), limit, (fault, entries) => {
       if (fault !== undefined) return onFault(fault)
-      const stored = this.#decode(entries, range, isLastPage(entries, limit))
-      if (stored === undefined || index.completeBuild !== build) return this.#done(undefined)
-      const changes = this.#changesSince(before)
-      if (changes === undefined) return this.start()
-      const kept = storeChanges() === storeChangesBefore ? this.#withoutDeleted(stored) : stored
-      const nextLimit = this.#nextLimit(stored, kept, limit)
-      if (nextLimit === undefined) this.#finish(this.#withUnflushed(kept, changes))
-      else this.#readPage(nextLimit)
+      const page = { entries, isLast: isLastPage(entries, limit) }
+      if (attempt(() => this.#fill(page, range, endFill), onFault)) this.#advance(read)
     })
   }
 
-  /** Also remembers where the deleted keys at the start of the range end. */
-  #withoutDeleted(stored: FirstKeys): FirstKeys {
-    const { range } = this.#query
-    const rows = stored.rows.filter(
-      ({ group, key }) => !this.#groups.get(group)?.unflushed.deletes(key)
-    )
-    const last = stored.rows.at(-1)
-    if (last !== undefined && rows[0] !== stored.rows[0]) {
-      const afterLast = range.reverse ? last.key : keyAfter(last.key)
-      const end = rows[0] === undefined ? (stored.bound ?? afterLast) : this.#boundAt(rows[0].key)
-      this.#deps.deletedHeads.add(this.#groups, range, end)
-    }
-    return { rows, bound: stored.bound }
-  }
-
-  /** The size of a further page, if deleted keys have left too few in this one. */
-  #nextLimit(stored: FirstKeys, kept: FirstKeys, limit: number): number | undefined {
-    const isShort =
-      kept.rows.length < this.#query.limit && 2 * kept.rows.length < stored.rows.length
-    if (!isShort || stored.bound === undefined || this.#pageCount >= PAGES_MAX) return undefined
-    const grown = Math.max(limit, Math.min(GROWN_ENTRIES_MAX, PAGE_GROWTH * limit))
-    const startsLater = kept.rows[0] !== stored.rows[0]
-    return grown > limit || startsLater ? grown : undefined
-  }
-
-  /** The `bound` of keys that end just before `key`. */
-  #boundAt(key: Uint8Array): Uint8Array {
-    return this.#query.range.reverse ? keyAfter(key) : key
-  }
-
-  /**
-   * The page may lack the keys of the flushes that have ended meanwhile, so this includes their
-   * changes. Returns undefined if the state of a group has been replaced.
-   */
-  #changesSince(before: readonly Changes[]): Changes[] | undefined {
-    const changes = [...before]
-    for (const { group, unflushed } of changes) {
-      if (unflushed.successor !== undefined) {
-        probe('storage: a flush ends during a read of the key index')
-        changes.push({ group, unflushed: unflushed.successor })
-      } else if (unflushed !== this.#groups.get(group)?.unflushed) return undefined
-    }
-    return changes
-  }
-
-  /** A prefetch can outlast many flushes, whose changes it must not keep in memory. */
-  #finish(keys: FirstKeys): void {
-    const { rows, storeChanges, prefetch } = this.#deps
-    const changes = storeChanges()
-    const onPrefetched = (): void => {
-      this.#hasPrefetched = true
-      if (storeChanges() !== changes) this.start()
-      else this.#done(this.#withUnflushed(keys, this.#groups.values()))
-    }
-    if (this.#hasPrefetched || !rows.isCold() || !prefetch(keys.rows, onPrefetched))
-      this.#done(keys)
-  }
-
-  /** Returns undefined if an entry is damaged, or the page has got no further than its start. */
-  #decode(entries: readonly PageEntry[], range: KeyRange, isLast: boolean): FirstKeys | undefined {
-    const { part } = this.#query
-    const rows: UsedRow[] = []
-    let lastKey: Uint8Array | undefined
+  #fill(
+    { entries, isLast }: { readonly entries: readonly PageEntry[]; readonly isLast: boolean },
+    { reverse }: KeyRange,
+    endFill: EndFill
+  ): void {
+    const { index, generationOf } = this.#deps
+    const keys: ListedKey[] = []
+    let last: Uint8Array | undefined
     for (const [key, value] of entries) {
       const entry = decodeEntry(key, value)
-      if (entry === undefined) {
-        this.#deps.index.invalidate()
-        return undefined
-      }
+      if (entry === undefined) return index.invalidate()
       const { group, generation, rowKey } = entry
-      if (this.#groups.get(group)?.generation === generation)
-        rows.push({ group, key: rowKey, part })
-      lastKey = rowKey
+      if (generation === generationOf(group)) keys.push({ text: keyText(rowKey), group })
+      last = rowKey
     }
-    if (isLast || lastKey === undefined) return { rows, bound: undefined }
-    if (rows.length > 0 && equalBytes((rows.at(-1) as UsedRow).key, lastKey)) rows.pop()
-    const bound = this.#boundAt(lastKey)
-    return equalBytes(bound, range.reverse ? range.lt : range.gte) ? undefined : { rows, bound }
-  }
-
-  #withUnflushed({ rows, bound }: FirstKeys, changes: Iterable<Changes>): FirstKeys {
-    const { range, limit, part } = this.#query
-    const { gte, lt, reverse = false } = range
-    const covered = reverse ? { gte: bound ?? gte, lt, reverse } : { gte, lt: bound ?? lt }
-    const written: UsedRow[] = []
-    for (const { group, unflushed } of changes)
-      for (const key of unflushed.writtenKeys(covered, limit + 1))
-        written.push({ group, key, part })
-    if (written.length === 0 && rows.length <= limit + SPARE_ENTRIES) return { rows, bound }
-    const sign = reverse ? -1 : 1
-    const all = rows.concat(written).sort((a, b) => sign * compareBytes(a.key, b.key))
-    const isRepeated = ({ key }: UsedRow, i: number): boolean =>
-      i > 0 && equalBytes(key, (all[i - 1] as UsedRow).key)
-    const distinct = all.filter((row, i) => !isRepeated(row, i))
-    // Beyond this key, a group may have further unflushed ones.
-    const next = distinct[limit]?.key
-    if (next === undefined) return { rows: distinct, bound }
-    return { rows: distinct.slice(0, limit), bound: this.#boundAt(next) }
+    // The last key may have another entry in another generation, so it is left for the next page.
+    endFill(keys, isLast ? undefined : last && reverse ? keyAfter(last) : last)
   }
 }

@@ -16,6 +16,7 @@ import { DiskSpaceInvariants } from './disk-space.ts'
 import { DurabilityInvariants, type NodeStorage } from './durability.ts'
 import { ExactlyOnceInvariants } from './exactly-once.ts'
 import { HandoverInvariants } from './handovers.ts'
+import { KeyDirectoryInvariants } from './key-directories.ts'
 import { LeaseInvariants } from './leases.ts'
 import { LockInvariants } from './locks.ts'
 import { LogIds } from './log-ids.ts'
@@ -55,6 +56,7 @@ export class Invariants {
   readonly #reads: ReadInvariants
   readonly #behaviour = new ProcessInvariants()
   readonly #memory = new MemoryInvariants()
+  readonly #directories = new KeyDirectoryInvariants(() => this.hasDamage)
   readonly #space = new DiskSpaceInvariants()
   /** Whether the test has ever damaged or replaced a disk. */
   hasDamage = false
@@ -186,6 +188,7 @@ export class Invariants {
     this.#space.check(nodes, now)
     for (const node of nodes) {
       this.#behaviour.check(node)
+      this.#directories.observe(node)
       // A start or a flush also adds rows, for which a limited disk may have no spill file.
       if (Number.isFinite(node.disk.bytesMax)) this.#memory.onExecuted(node)
     }

@@ -123,6 +123,30 @@ test.each([
   expect(rowsRead).toBeLessThan(1_200)
 })
 
+test.each([
+  { value: 'job', readsMax: 20, rowsMax: 320 },
+  { value: 'x'.repeat(5_000), readsMax: 300, rowsMax: 900 }
+])('the head of a queue is read ahead if its values are small: %#', (shape) => {
+  let rowsRead = 0
+  const harness = new CacheHarness('ahead', { isIntact: () => ++rowsRead > 0 })
+  for (let n = 0; n < 500; n++) harness.set(1, jobKey(n), shape.value)
+  harness.flush()
+  const options = { range: JOBS, limit: 1, cachesKeys: true }
+  let reads = 0
+  for (let head = 0; head < 300; head++) {
+    const page =
+      harness.cache.readCachedRange(1, options) ??
+      harness.wait<RangePage>((done) => {
+        reads++
+        harness.cache.readRange(1, options, (_, found) => done(found))
+      })
+    expect(textOf(page)[0]?.[0]).toBe(jobKey(head))
+    harness.set(1, jobKey(head), undefined)
+  }
+  expect(reads).toBeLessThanOrEqual(shape.readsMax)
+  expect(rowsRead).toBeLessThanOrEqual(shape.rowsMax)
+})
+
 test('a page takes a bounded number of unflushed changes, and the next pages take the rest', () => {
   const harness = new CacheHarness('bounded')
   for (let n = 0; n < 3_000; n++) harness.set(1, jobKey(n), n < 2_988 ? undefined : 'job')

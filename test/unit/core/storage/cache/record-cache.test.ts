@@ -22,7 +22,7 @@ class Group {
   #flushing: { readonly slots: Slot[]; readonly content: Map<string, number> } | undefined
 
   constructor(cache: RecordCache) {
-    this.records = new RecordMap(cache)
+    this.records = new RecordMap(cache, 1)
   }
 
   /** Checks the value of a key and returns whether it was a cache hit. */
@@ -111,8 +111,8 @@ test.each(['the same group', 'another group'])(
   (where) => {
     const bytesMax = 512 * 1024
     const cache = new RecordCache(bytesMax)
-    const lasting = new RecordMap(cache)
-    const hot = where === 'the same group' ? lasting : new RecordMap(cache)
+    const lasting = new RecordMap(cache, 1)
+    const hot = where === 'the same group' ? lasting : new RecordMap(cache, 1)
     const name = (text: string): Uint8Array => stateSlab.copy(utf8(text))
     const slots: Slot[] = []
     for (let flush = 1; flush <= 300; flush++) {

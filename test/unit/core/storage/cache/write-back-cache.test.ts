@@ -5,8 +5,8 @@ import { PROTOCOL_VERSION } from '../../../../../src/base/protocol/links/handsha
 import { blockKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { GroupCache } from '../../../../../src/core/storage/cache/group-cache.ts'
 import type { GroupView, StateEntry } from '../../../../../src/core/storage/cache/group-view.ts'
+import { DirectoryBudget } from '../../../../../src/core/storage/cache/key-directory.ts'
 import { KeyFilterBudget } from '../../../../../src/core/storage/cache/key-filter.ts'
-import { KeyOrderBudget } from '../../../../../src/core/storage/cache/key-order-cache.ts'
 import { RecordCache } from '../../../../../src/core/storage/cache/record-cache.ts'
 import {
   openRowMemory,
@@ -81,7 +81,8 @@ test('a key that never reached the store gets no tombstone', () => {
   const noFilters = { store, hashSeed: 0, missesMin: Infinity, bytesMax: 0, onFault: () => {} }
   const deps = {
     keyFilterBudget: new KeyFilterBudget(noFilters),
-    keyOrderBudget: new KeyOrderBudget(0),
+    directoryBudget: new DirectoryBudget(0),
+    nodeKeys: { onChange: () => {}, clear: () => {} },
     cache: new RecordCache(0),
     rowMemory: openRowMemory(
       { reader: { salvage: () => undefined }, room: { flushBytes: 0 } },
@@ -93,7 +94,6 @@ test('a key that never reached the store gets no tombstone', () => {
     ),
     isIntact: () => true,
     onDirty: () => {},
-    onStoreChanged: () => {},
     onDamage: () => {},
     largeRowSizes: new LargeRowSizes()
   }

@@ -102,10 +102,11 @@ function indexed(
   return harness
 }
 
-test.each(['warm', 'cold'])(
+test.each(['warm', 'cold', 'forgetful'])(
   'a %s index has the keys of the moment, although flushes overtake its reads',
   (cache) => {
-    const harness = indexed('random', [], cache === 'cold' ? { cacheBytes: 0 } : {})
+    const options = { cold: { cacheBytes: 0 }, forgetful: { directoryBytes: 0 } }[cache]
+    const harness = indexed('random', [], options)
     harness.base.store.isCold = () => cache === 'cold'
     const random = harness.base.sim.random.fork('test')
     let isFlushing = false
@@ -132,6 +133,29 @@ test.each(['warm', 'cold'])(
   }
 )
 
+test('a range that was read is answered at once, until a state is replaced', () => {
+  const harness = indexed('warm', ['a', 'b', 'cc'])
+  const isAnsweredAtOnce = (): boolean => {
+    const { compared } = harness
+    harness.compare('', undefined, 9, false)
+    const isAnswered = harness.compared > compared
+    harness.base.run(100)
+    return isAnswered
+  }
+  expect([isAnsweredAtOnce(), isAnsweredAtOnce()]).toEqual([false, true])
+  harness.delete('a')
+  harness.put('ddd')
+  expect(isAnsweredAtOnce()).toBe(true)
+  harness.base.flush()
+  expect(isAnsweredAtOnce()).toBe(true)
+  harness.put('ee')
+  harness.cache.table(groupOf('b')).set(rowOf('b')[0], undefined)
+  harness.cache.revert([groupOf('b')])
+  expect([isAnsweredAtOnce(), isAnsweredAtOnce()]).toEqual([false, true])
+  harness.base.wait((done) => harness.cache.drop([groupOf('ee')], done))
+  expect(harness.list()).toEqual(['b', 'ddd'])
+})
+
 test('a read of the index has the keys of a flush that overtakes its prefetch', () => {
   const harness = indexed('prefetch', ['a'], { cacheBytes: 0 })
   const prefetches: (() => void)[] = []
@@ -142,8 +166,6 @@ test('a read of the index has the keys of a flush that overtakes its prefetch', 
   harness.put('b')
   harness.base.flush()
   for (const end of prefetches.splice(0)) end()
-  expect(harness.compared).toBe(0)
-  harness.base.run(100)
   expect([harness.compared, prefetches]).toEqual([1, []])
 })
 
@@ -161,26 +183,21 @@ test('a read of the index has the keys of a snapshot that overtakes it', () => {
   expect(harness.compared).toBe(1)
 })
 
-test('a read of a damaged index gives up, also if a whole build overtakes it', () => {
+test('a page of a damaged index is not used, also if a whole build overtakes its read', () => {
   const harness = new IndexHarness('slow read')
   const { base, cache } = harness
   for (const name of ['a', 'b', 'c']) harness.put(name)
   base.flush()
   harness.tickFor(500)
-  expect(harness.list()).toEqual(['a', 'b', 'c'])
   base.store.alter([{ key: base.store.all(INDEX)[1]?.[0] as Uint8Array, value: undefined }])
-  const [gte, lt] = dataSpan({ start: utf8(''), end: undefined })
-  const results: unknown[] = []
   base.store.delayMs = 2_000
-  cache.readFirstKeys(GROUPS, { range: { gte, lt }, limit: 9, part: 'whole' }, (keys) =>
-    results.push(keys)
-  )
+  harness.compare('', undefined, 9, false)
   base.store.delayMs = 0
   cache.keyIndex.invalidate()
   harness.tickFor(1_000)
-  expect([harness.list(), results]).toEqual([['a', 'b', 'c'], []])
+  expect([cache.keyIndex.isComplete, harness.compared]).toEqual([true, 0])
   harness.tickFor(1_500)
-  expect(results).toEqual([undefined])
+  expect(harness.compared).toBe(1)
 })
 
 test('a store of version 4 is indexed and converted while it is written', () => {
