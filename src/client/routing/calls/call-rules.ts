@@ -14,7 +14,7 @@ export const HEDGE_MS = ELECTION_MS
 /** For long polls, and for calls that name their node. */
 export const NEVER = Number.POSITIVE_INFINITY
 
-interface Query {
+export interface Query {
   readonly kind: CallKind
   readonly group?: GroupId | undefined
   readonly key?: Uint8Array
