@@ -231,6 +231,7 @@ export function forgedRequest(clusterId: string): fc.Arbitrary<RecordedFrame> {
       kind: fc.constantFrom<Request['kind']>(
         'get',
         'get-many',
+        'log-read',
         'mutate',
         'mutate',
         'basis',

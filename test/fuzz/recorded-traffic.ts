@@ -122,7 +122,9 @@ function runWorkload(cluster: SmallCluster, client: SimulatedClient, count: numb
       left++
       client.call({ kind: 'get', key, consistency }, 20_000, done)
     }
-    left += 2
+    left += 3
+    const checks = [{ type: 'revision', key, revision: 1 }] as const
+    client.call({ kind: 'log-read', group: 1, keys: [key], scans: [], checks }, 20_000, done)
     client.call({ kind: 'get-many', keys: [key, utf8(`{key ${i % 17}}`)] }, 20_000, done)
     // A node that reads from its own follower sends a query for the commit index.
     const get = { kind: 'get', key, consistency: 'strong' } as const

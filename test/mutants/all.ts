@@ -4,10 +4,12 @@ import { LOCK_MUTANTS } from './locks.ts'
 import type { Mutant } from './mutant.ts'
 import { OTHER_MUTANTS } from './others.ts'
 import { RAFT_MUTANTS } from './raft.ts'
+import { VALIDATION_MUTANTS } from './validation.ts'
 
 export const MUTANTS: readonly Mutant[] = [
   ...RAFT_MUTANTS,
   ...COMMIT_MUTANTS,
+  ...VALIDATION_MUTANTS,
   ...LOCK_MUTANTS,
   ...DURABILITY_MUTANTS,
   ...OTHER_MUTANTS

@@ -64,9 +64,9 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     description: 'a snapshot read skips its validation round',
     edits: [
       {
-        file: 'src/client/operations/transactions/consistent-get.ts',
-        from: 'if (isAtomic) return',
-        to: 'if (reads.size >= 0) return'
+        file: 'src/client/operations/transactions/read-checks.ts',
+        from: 'keys.size <= 1 && scanned.length === 0',
+        to: 'keys.size >= 0'
       }
     ]
   },
@@ -76,7 +76,7 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/unit/client/operations/transactions/consistent-get.test.ts',
     edits: [
       {
-        file: 'src/client/operations/transactions/consistent-get.ts',
+        file: 'src/client/operations/transactions/read-checks.ts',
         from: 'record === undefined && absentSince > applied',
         to: 'record === undefined && absentSince < 0 && applied < 0'
       }
@@ -332,7 +332,7 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/one-entry-commit.ts',
-        from: "i < states.length && result.type === 'transacted'",
+        from: "i < admissions.length && result.type === 'transacted'",
         to: 'i < 0'
       }
     ]

@@ -7,8 +7,11 @@ import type { LeaderCache } from './leader-cache.ts'
 
 /** The body of a mutation's requests. */
 export function encodeCommandOf(call: Call, ticket: Ticket, leaders: LeaderCache): Uint8Array {
-  const knownAppliedOf = (group: GroupId): number =>
-    ticket.session.knownApplied(ticket, group, leaders.of(group).knownApplied ?? 0)
+  const knownAppliedOf = (group: GroupId): number => {
+    const latest = leaders.of(group).knownApplied ?? 0
+    const hasSession = ticket.groups.length > 1 || ticket.groups[0] === group
+    return hasSession ? ticket.session.knownApplied(ticket, group, latest) : latest
+  }
   const operation = operationOf(call, knownAppliedOf)
   return encodeCommand({
     session: ticket.session.id,
@@ -27,9 +30,15 @@ function operationOf({ operation, plan }: Call, knownAppliedOf: (group: GroupId)
     operation.kind === 'transact' && plan !== undefined,
     `expected a write or a planned transaction, got a ${operation.kind} call`
   )
-  const { idempotent, priority, allowsLowDisk = false } = operation
+  const { idempotent, priority, allowsLowDisk = false, hasOneResult = false } = operation
   const parts = plan.map(({ group, checks, writes }) => {
     return { group, knownApplied: knownAppliedOf(group), checks, writes, priority }
   })
-  return { type: 'transact', parts, allowsLowDisk, ...(idempotent && { idempotent }) } as const
+  return {
+    type: 'transact',
+    parts,
+    allowsLowDisk,
+    hasOneResult,
+    ...(idempotent && { idempotent })
+  } as const
 }

@@ -4,8 +4,8 @@ import { resultOf } from '../calls/promises.ts'
 import { iterateScan } from '../keys/scan.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import type { StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
-import { readAll } from '../operations/transactions/consistent-get.ts'
-import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
+import { LogScan } from '../operations/transactions/log-scan.ts'
+import { mapWithLogReads, readAll } from '../operations/transactions/read-keys.ts'
 import type { TransactionRetries } from '../operations/transactions/transaction-retries.ts'
 import {
   distinct,
@@ -15,6 +15,7 @@ import {
 } from '../operations/transactions/transaction-steps.ts'
 import type { CallbackWork } from './callback-work.ts'
 import type { AttemptSource } from './transaction-attempt.ts'
+import type { TransactionScan } from './transaction-scan.ts'
 
 /**
  * What one attempt reads from the cluster. Each key is fetched only once, which is safe because the
@@ -50,14 +51,17 @@ export class ClusterSource implements AttemptSource {
     return seen.map((read) => read?.record)
   }
 
-  async *scan(query: StreamQuery, spans: readonly GroupSpan[]): AsyncGenerator<StreamEntry> {
+  async *scan(query: StreamQuery, scan: TransactionScan): AsyncGenerator<StreamEntry> {
     const { context, signal } = this
     const loop = this.#retryLoop
     const { timeoutMs } = loop.options
     const deadline = context.clock.monotonic() + loop.remainingMs
-    await resultOf(loop.beforeScan(spans))
+    await resultOf(loop.beforeScan(scan))
+    const map = mapWithLogReads(context)
+    scan.byLog ??= map && new LogScan(loop, map)
     const stored = { ...query, holder: loop.holder }
-    yield* iterateScan(context, stored, { timeoutMs, deadline, signal, decode: (entry) => entry })
+    const options = { timeoutMs, deadline, signal, decode: (entry: StreamEntry) => entry }
+    yield* iterateScan(scan.byLog?.context ?? context, stored, options)
   }
 
   #readHandedOver(key: Uint8Array): boolean {

@@ -122,8 +122,10 @@ async function runOnce<R>(
   const wasRead = (key: Uint8Array) => readNames.has(nameOfKey(key)) || attempt.mayScan(key)
   if (journal.slice(journalStart).some(wasRead)) return undefined
   if (failed !== undefined) {
-    if (await versions.refresh(attempt.extensions, { signal })) return undefined
-    return { error: failedCheck(failed.key, failed.record) }
+    if (!(await versions.refresh(attempt.extensions, { signal })))
+      return { error: failedCheck(failed.key, failed.record) }
+    parent.markOutdated()
+    return undefined
   }
   if (commits) parent.adopt(attempt)
   return outcome

@@ -1,7 +1,7 @@
 import { shareClasses } from '../../base/platform/package-copies.ts'
 import { utf8Text } from '../../base/protocol/bytes.ts'
 import { SCANNED_KEYS_MAX } from '../../base/protocol/commit/range-check.ts'
-import type { LockCheck, WorkCheck } from '../../base/protocol/commit/transaction.ts'
+import type { LockCheck } from '../../base/protocol/commit/transaction.ts'
 import { ConflictError, errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import type { ReadRecord } from '../../base/protocol/reads/read.ts'
 import type { Check, CounterOptions, ExpiryOptions, Fence, Tx } from '../api/api.ts'
@@ -26,7 +26,7 @@ import {
   type RunningCallback
 } from '../operations/callback-context.ts'
 import type { StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
-import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
+import type { ReadCheck } from '../operations/transactions/read-checks.ts'
 import {
   type Condition,
   type KeyCondition,
@@ -64,7 +64,7 @@ export interface AttemptSource {
   readonly context: CallContext
   readonly signal: AbortSignal
   read(keys: readonly Uint8Array[], work: CallbackWork): Promise<readonly Stored[]>
-  scan(query: StreamQuery, spans: readonly GroupSpan[]): AsyncGenerator<StreamEntry>
+  scan(query: StreamQuery, scan: TransactionScan): AsyncGenerator<StreamEntry>
 }
 
 type Stored = ReadRecord | undefined
@@ -86,6 +86,7 @@ export class Attempt implements RunningCallback {
   #scannedKeys = 0
   #isEnded = false
   #isRolledBack = false
+  #isOutdated = false
 
   constructor(source: AttemptSource, number: number) {
     this.#source = source
@@ -191,6 +192,16 @@ export class Attempt implements RunningCallback {
     return nested
   }
 
+  /** Whether the callback may have seen an error only because a layer's own keys have changed. */
+  get isOutdated(): boolean {
+    return this.#isOutdated
+  }
+
+  markOutdated(): void {
+    this.#isOutdated = true
+    this.#parent?.markOutdated()
+  }
+
   /** Calls `run` when all earlier calls have ended. */
   inTurn<T>(run: () => Promise<T>): Promise<T> {
     const turn = Promise.allSettled([this.#lastTurn]).then(run)
@@ -246,7 +257,7 @@ export class Attempt implements RunningCallback {
   scanStored<E>(query: StreamQuery, decode: (entry: StreamEntry) => E): AsyncGenerator<E> {
     const scan = new TransactionScan(query, this.writes, partitionCount(this.context))
     this.#scans.push(scan)
-    const read = (stored: StreamQuery) => this.work.iterate(this.#source.scan(stored, scan.spans))
+    const read = (stored: StreamQuery) => this.work.iterate(this.#source.scan(stored, scan))
     const onAdvance = (keys: number): void => this.#countScanned(keys)
     return scan.entries({ read, onAdvance }, decode)
   }
@@ -255,8 +266,16 @@ export class Attempt implements RunningCallback {
     return this.#scans.some((scan) => scan.includes(key))
   }
 
-  scanChecks(): readonly WorkCheck[] {
-    return this.#scans.flatMap((scan) => scan.checks())
+  /** They have stamps, unless one of the scans lacks them or `needsDigests`. */
+  scanChecks(needsDigests = false): readonly ReadCheck[] {
+    const stamped = needsDigests ? undefined : this.#scans.map((scan) => scan.stampedChecks())
+    if (stamped?.every((checks) => checks !== undefined)) return stamped.flat()
+    return this.#scans.flatMap((scan) => scan.digestChecks())
+  }
+
+  /** The number of range checks, if they have digests. */
+  get scannedRanges(): number {
+    return this.#scans.reduce((sum, scan) => sum + scan.rangeCount, 0)
   }
 
   #countScanned(keys: number): void {

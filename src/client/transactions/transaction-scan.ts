@@ -8,8 +8,10 @@ import { type KeySpan, keyAfter, prefixedSpan } from '../../base/protocol/reads/
 import { isWithin } from '../../base/protocol/reads/watch.ts'
 import { fullKeyOf } from '../keys/scan.ts'
 import type { ScanPrefix, StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
+import type { LogScan } from '../operations/transactions/log-scan.ts'
 import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
 import type { ScannedRange } from '../operations/transactions/range-verification.ts'
+import type { ReadCheck } from '../operations/transactions/read-checks.ts'
 import { groupOf } from '../routing/calls/transaction-plan.ts'
 import type { PendingWrites } from './pending-writes.ts'
 
@@ -36,6 +38,8 @@ const ZERO = utf8('0')
  * and records what the callback has seen.
  */
 export class TransactionScan {
+  /** Set by the source of its entries, if that reads them by log. */
+  byLog: LogScan | undefined
   readonly #query: StreamQuery
   readonly #prefixes: readonly ScanPrefix[]
   /** The span under each prefix. */
@@ -101,8 +105,18 @@ export class TransactionScan {
   }
 
   /** The conditions under which the scan would return the same entries again. */
-  checks(): readonly WorkCheck[] {
-    return [...this.#expiring, ...this.#prefixes.flatMap((prefix) => this.#rangeChecks(prefix))]
+  digestChecks(): readonly WorkCheck[] {
+    return [...this.#expiring, ...this.#covered().flatMap((one) => this.#digestsOf(...one))]
+  }
+
+  /** The same, with one range for each log. Undefined if the scan has no stamps. */
+  stampedChecks(): readonly ReadCheck[] | undefined {
+    const ranges = this.#covered().map(([{ groups }, span]) => this.byLog?.checksOf(span, groups))
+    return ranges.every((own) => own !== undefined) ? [this.#expiring, ...ranges].flat() : undefined
+  }
+
+  get rangeCount(): number {
+    return this.#covered().reduce((sum, [{ groups }]) => sum + groups.length, 0)
   }
 
   /** With a limit, reads on if the callback has deleted so many keys ahead that more are needed. */
@@ -178,11 +192,16 @@ export class TransactionScan {
       this.#expiring.push({ type: 'revision', ...seen })
   }
 
-  #rangeChecks(prefix: ScanPrefix): readonly ScannedRange[] {
-    const covered = this.#coveredSpan(prefix)
-    if (covered === undefined) return []
-    const span = prefixedSpan(prefix.bytes, covered)
-    if (!isWithin(span.start, span)) return []
+  /** The prefixes of which the scan has read a part, each with the full keys of that part. */
+  #covered(): readonly (readonly [ScanPrefix, KeySpan])[] {
+    return this.#prefixes.flatMap((prefix) => {
+      const covered = prefix.groups.length > 0 ? this.#coveredSpan(prefix) : undefined
+      const span = covered && prefixedSpan(prefix.bytes, covered)
+      return span && isWithin(span.start, span) ? [[prefix, span] as const] : []
+    })
+  }
+
+  #digestsOf(prefix: ScanPrefix, span: KeySpan): readonly ScannedRange[] {
     const byGroup = Map.groupBy(
       this.#seen.get(prefix) ?? [],
       ({ key }): GroupId => groupOf(key, this.#partitions)

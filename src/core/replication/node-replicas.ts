@@ -76,7 +76,14 @@ export interface NodeReplicasOptions extends TimeDeps {
   readonly admitQueued: () => boolean
   readonly limits: RecentChangesLimits &
     Readonly<
-      Record<'busyEntriesPerTick' | 'heartbeatTicks' | 'tickMs' | 'unflushedBytesMax', number>
+      Record<
+        | 'busyEntriesPerTick'
+        | 'heartbeatTicks'
+        | 'tickMs'
+        | 'unflushedBytesMax'
+        | 'recentWriteBytesMax',
+        number
+      >
     >
 }
 
@@ -247,6 +254,10 @@ export class NodeReplicas implements LogDeps {
       this.#addReplicas(log)
     })
     for (const other of [...this.#logs.values()]) other.applyDeferred()
+  }
+
+  get recentWriteBytes(): number {
+    return this.#options.limits.recentWriteBytesMax / this.replicaCount
   }
 
   get replicaCount(): number {

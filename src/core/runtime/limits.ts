@@ -93,6 +93,8 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   readonly recentChangesMax: number
   readonly recentBytesMax: number
   readonly nodeRecentBytesMax: number
+  /** The memory for the RecentWrites of all logs. The default holds about 60,000 short keys. */
+  readonly recentWriteBytesMax: number
   /**
    * Below this much usable space, the disk is `low` and the node rejects writes other than deletes.
    * It must cover a LevelDB compaction, which can temporarily need 250 MiB.
@@ -162,6 +164,7 @@ export const NODE_LIMITS: NodeLimits = {
   recentChangesMax: 65_536,
   recentBytesMax: 16 * MIB,
   nodeRecentBytesMax: 64 * MIB,
+  recentWriteBytesMax: 4 * MIB,
   diskLowBytes: 512 * MIB,
   diskFullBytes: 128 * MIB,
   diskReserveBytes: 32 * MIB,

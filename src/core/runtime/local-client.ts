@@ -30,6 +30,7 @@ const SMALL_FILL_MAX = 1 / 4
 const NEWLY_ENCODED: ReadonlySet<Request['kind']> = new Set([
   'get',
   'get-many',
+  'log-read',
   'scan',
   'scans',
   'merged-scan'

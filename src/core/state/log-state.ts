@@ -5,10 +5,11 @@ import type { Command, Operation } from '../../base/protocol/commands/command.ts
 import type { BatchedResult } from '../../base/protocol/commands/result.ts'
 import { attemptInOrder, type BatchedWrite } from '../../base/protocol/commands/write-batch.ts'
 import { isRoundStep } from '../../base/protocol/commit/round-steps.ts'
-import { isRangeCheck, type Part } from '../../base/protocol/commit/transaction.ts'
+import { isDigestRange, type Part } from '../../base/protocol/commit/transaction.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { GroupId, LogId, NodeId } from '../../base/protocol/ids.ts'
 import { groupName, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
+import { type PartitionSet, partitionSetOf } from '../../base/protocol/keys/partition-set.ts'
 import { decodeConfiguration, encodeConfiguration } from '../raft/codec.ts'
 import type { Entry, Index, Term } from '../raft/types.ts'
 import { nodeSetOf } from './cluster-map/cluster-logs.ts'
@@ -16,11 +17,13 @@ import { isPostponable, RECORDED_BYTES_MAX } from './history/entry-limit.ts'
 import { decodeBody, type EntryBody, takeCommands } from './log/log-entry.ts'
 import type { Guest, LogLayout, LogPosition, Release } from './log/log-layout.ts'
 import { newLayout } from './log/log-layout.ts'
+import type { RecentWrites } from './log/recent-writes.ts'
 import { entryStamp } from './log/stamps.ts'
 import { commitInOneEntry, SKIPPED } from './one-entry-commit.ts'
 import { runRoundStep } from './round-steps.ts'
 import { StateDamaged } from './rows/damage.ts'
 import type { ApplyResult, StateMachine } from './state-machine.ts'
+import type { LogRanges } from './two-phase-commit/intents.ts'
 import { runWriteBatch } from './write-batch.ts'
 
 export interface AppliedEntry {
@@ -70,7 +73,14 @@ export class LogState {
   readonly host: StateMachine
   /** For a recovery: decides whether a batch is applied although the log lacks its anchor. */
   orphans: { admit(anchor: GroupId, batch: Command): boolean } | undefined
+  /** A log does not split while it has any, because each is stored in only one partition. */
+  readonly rangeIntents: LogRanges = new Map()
+  /** Only while the replica leads. Each entry hands it to the partitions that it changes. */
+  recentWrites: RecentWrites | undefined
   readonly #partitions = new Map<GroupId, Partition>()
+  /** Undefined until they are needed after a change. */
+  #states: readonly StateMachine[] | undefined
+  #partitionSet: PartitionSet | undefined
   #applied: LogPosition
   /** Its `applied` and `guests` are renewed only for a flush. */
   #layout: LogLayout | undefined
@@ -150,7 +160,13 @@ export class LogState {
   }
 
   get partitions(): readonly StateMachine[] {
-    return Array.from(this.#partitions.values(), ({ state }) => state)
+    this.#states ??= Array.from(this.#partitions.values(), ({ state }) => state)
+    return this.#states
+  }
+
+  get partitionSet(): PartitionSet {
+    this.#partitionSet ??= partitionSetOf(this.groups)
+    return this.#partitionSet
   }
 
   get(group: GroupId): StateMachine | undefined {
@@ -210,6 +226,7 @@ export class LogState {
     this.#applied = position
     const stamp = entryStamp(this.#stamp, body.stamp)
     const step: Step = { body, stamp, touched: [], recordedBytes: 0 }
+    if (this.recentWrites) this.recentWrites.entryStamp = stamp
     if (groups === undefined) this.#enter(this.group, step)
     let hasChanges = false
     const results = commands.map((command, i) => {
@@ -220,6 +237,7 @@ export class LogState {
     })
     const { touched } = step
     for (const state of touched) state.endEntry()
+    this.recentWrites?.endEntry()
     if (touched.length > 0) {
       this.#time = Math.max(this.#time, body.time)
       this.#stamp = step.stamp
@@ -241,6 +259,7 @@ export class LogState {
     const { state, termOffset } = partition
     if (partition.touchedAt === this.#applied.index) return state
     partition.touchedAt = this.#applied.index
+    state.recentWrites = this.recentWrites
     state.beginEntry(
       { index: state.applied.index + 1, term: this.#applied.term + termOffset },
       body,
@@ -307,10 +326,10 @@ export class LogState {
     return commitInOneEntry(command, operation, states)
   }
 
-  /** Whether one entry can commit a transaction. Ranges are verified between two phases. */
+  /** Whether one entry can commit a transaction. Digests are verified between two phases. */
   canCommit(anchor: GroupId, parts: readonly Part[]): boolean {
     const isLocal = ({ group, checks }: Part): boolean =>
-      this.writes(group) && !checks.some(isRangeCheck)
+      this.writes(group) && !checks.some(isDigestRange)
     return parts[0]?.group === anchor && parts.every(isLocal)
   }
 
@@ -331,7 +350,7 @@ export class LogState {
     const layout = isNew ? { ...before, epoch, offers: new Map(), refused: NONE } : before
     switch (change.step) {
       case 'split':
-        if (isNew && this.#maySplit(change.logs)) {
+        if (isNew && this.rangeIntents.size === 0 && this.#maySplit(change.logs)) {
           this.#layout = { ...layout, lastSplit: this.#applied }
           moved.created.push(...change.logs.map((log) => this.#splitOff(log, epoch)))
         }
@@ -378,6 +397,7 @@ export class LogState {
       ...Partition[]
     ]
     for (const group of partitions) this.#partitions.delete(group)
+    this.#states = this.#partitionSet = undefined
     for (const { stamps } of [this.host, host.state]) stamps.inherit(this.#stamp)
     const { index, term } = this.#applied
     const layout = {
@@ -421,6 +441,9 @@ export class LogState {
     this.#partitions.set(state.group, { state, termOffset, touchedAt: 0 })
     this.#time = Math.max(this.#time, state.time)
     this.#stamp = Math.max(this.#stamp, state.stamps.applied)
+    this.#states = this.#partitionSet = undefined
+    this.recentWrites?.raiseFloor(state.stamps.applied)
+    state.transactions.joinLog(this.rangeIntents)
   }
 }
 

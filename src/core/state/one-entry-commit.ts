@@ -28,21 +28,25 @@ export function commitInOneEntry(
   }
   const { session, seq, ackedUpTo } = command
   const admissions: Admission[] = []
-  for (const [i, state] of states.entries()) {
+  const withSessions = operation.hasOneResult ? states.slice(0, 1) : states
+  for (const [i, state] of withSessions.entries()) {
     const { knownApplied } = i === 0 ? command : (operation.parts[i] as Part)
     const admission = state.admit({ session, seq, ackedUpTo, knownApplied })
     if ('type' in admission) return i === 0 ? admission : SKIPPED
     admissions.push(admission)
-    state.history.beginCommand(command)
   }
-  const isEarly = states.some(({ group }, i) =>
+  const contexts = states.map((state, i) => {
+    state.history.beginCommand(command)
+    return admissions[i]?.context ?? state.nextContext()
+  })
+  const isEarly = withSessions.some(({ group }, i) =>
     isOutOfOrder(command, group, (admissions[i] as Admission).session)
   )
-  const result = isEarly ? BLOCKED : run(command, operation, states, admissions)
+  const result = isEarly ? BLOCKED : run(command, operation, states, contexts)
   states[0]?.storeResult(admissions[0] as Admission, seq, result)
-  // Store a result in the other partitions too. Otherwise a late PREPARE of another attempt would
+  // Store a result in the other partitions too. Otherwise a late PREPARE of version 6 would
   // prepare its part again, find the anchor committed, and apply the part twice.
-  for (let i = 1; i < states.length && result.type === 'transacted'; i++)
+  for (let i = 1; i < admissions.length && result.type === 'transacted'; i++)
     states[i]?.storeResult(admissions[i] as Admission, seq, COMMITTED)
   return { type: 'result', result }
 }
@@ -51,10 +55,10 @@ function run(
   id: TransactionId,
   { parts, idempotent }: Transact,
   states: readonly StateMachine[],
-  admissions: readonly Admission[]
+  contexts: readonly CommandContext[]
 ): Result {
   const anchor = (states[0] as StateMachine).transactions
-  const contextOf = (i: number): CommandContext => (admissions[i] as Admission).context
+  const contextOf = (i: number): CommandContext => contexts[i] as CommandContext
   const before = idempotent && anchor.claim(idempotent, contextOf(0))
   if (before !== undefined) return 'by' in before ? BLOCKED : before
   const evaluations: Evaluation[] = []

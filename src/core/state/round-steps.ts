@@ -81,7 +81,8 @@ function prepare(
     for (const parts of byPartition(verdicts)) {
       const [first] = parts
       assert(first !== undefined, 'a chain has no part in one of its partitions')
-      first.state.transactions.hold(ref, first.part, joinParts(first, parts), first.context)
+      const checks = parts.flatMap(({ part }) => part.checks)
+      first.state.transactions.hold(ref, { checks }, joinParts(first, parts), first.context)
     }
     for (const parts of verdicts) ballots.push(parts.map(voteOf))
   }

@@ -37,6 +37,7 @@ import { Locks } from './locks/locks.ts'
 import type { EntryBody } from './log/log-entry.ts'
 import { decodeBody } from './log/log-entry.ts'
 import type { LayoutCopy, LogPosition, LogRole } from './log/log-layout.ts'
+import type { RecentWrites } from './log/recent-writes.ts'
 import { entryStamp, PartitionStamps } from './log/stamps.ts'
 import type { RedisDatabases } from './redis/databases.ts'
 import type { Pages } from './redis/pages.ts'
@@ -211,6 +212,10 @@ export class StateMachine {
 
   set listener(listener: ChangeListener | undefined) {
     this.#keys.listener = listener
+  }
+
+  set recentWrites(writes: RecentWrites | undefined) {
+    this.#keys.recentWrites = writes
   }
 
   /** The latest value of the group's revision counter. No watch position is higher. */
@@ -583,6 +588,7 @@ export class StateMachine {
         return this.#writeUnlessBlocked(operation.operation.key, apply)
       }
       case 'flush-sections':
+        this.#keys.recentWrites?.raiseFloor(this.stamps.applied)
         this.databases.flush(
           operation.sections,
           context.number,

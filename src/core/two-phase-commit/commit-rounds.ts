@@ -6,7 +6,7 @@ import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import type { AbortReason } from '../../base/protocol/commands/result.ts'
 import { ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/commit/round.ts'
 import {
-  isRangeCheck,
+  isDigestRange,
   needsTwoPhases,
   type Part,
   type TransactionId
@@ -426,10 +426,10 @@ function logsOf(attempts: readonly Attempt[]): readonly LogId[] {
   return logs.sort((a, b) => a - b)
 }
 
-/** DECIDE runs the other parts. Ranges are verified while all parts hold their intents. */
+/** DECIDE runs the other parts. Digests are verified while all parts hold their intents. */
 function preparedParts({ log }: Anchor, { operation: { parts } }: Transact): readonly Part[] {
-  const hasRanges = parts.some(({ checks }) => checks.some(isRangeCheck))
-  return hasRanges ? parts : parts.filter(({ group }) => !log.states.writes(group))
+  const hasDigests = parts.some(({ checks }) => checks.some(isDigestRange))
+  return hasDigests ? parts : parts.filter(({ group }) => !log.states.writes(group))
 }
 
 /** Whether the idempotency key has the answer, which a DECLINE returns without any participant. */

@@ -20,7 +20,7 @@ import type {
   RoundStepOf
 } from '../../base/protocol/commit/round-steps.ts'
 import {
-  isRangeCheck,
+  isDigestRange,
   type Part,
   type TransactionId
 } from '../../base/protocol/commit/transaction.ts'
@@ -108,7 +108,7 @@ export class Round {
   readonly knownApplied: number
   readonly startedAt: number
   isDecided = false
-  /** A transaction with ranges or a barrier is alone in its round, and so is this one. */
+  /** A transaction with digests or a barrier is alone in its round, and so is this one. */
   readonly #first: Attempt
   readonly #ackedUpTo: number
   readonly #deps: RoundDeps
@@ -236,7 +236,7 @@ export class Round {
     const attempt = this.#first
     const isAlone = chain?.weight === Infinity && chain.outcome === undefined
     const { parts } = attempt.queued.command.operation
-    const ranges = isAlone ? parts.flatMap(({ checks }) => checks.filter(isRangeCheck)) : NONE
+    const ranges = isAlone ? parts.flatMap(({ checks }) => checks.filter(isDigestRange)) : NONE
     if (!isAlone || ranges.length === 0) return this.#decide()
     // Every range has its intent now, so what a scan finds stays true until the decision.
     this.#deps.verifyRanges(ranges, (why) => {

@@ -6,7 +6,7 @@ import {
   type Operation
 } from '../../base/protocol/commands/command.ts'
 import { type AbortReason, RESULT, type Result } from '../../base/protocol/commands/result.ts'
-import type { RangeCheck } from '../../base/protocol/commit/range-check.ts'
+import type { DigestRange } from '../../base/protocol/commit/range-check.ts'
 import type { TransactionId } from '../../base/protocol/commit/transaction.ts'
 import type { Code, RoutingCode } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
@@ -51,7 +51,7 @@ export interface StepSender extends CommandSender {
 
 export interface StepDeps extends StepSender {
   /** Scans the ranges. Calls `done` with a reason unless all of them satisfy their checks. */
-  verifyRanges(checks: readonly RangeCheck[], done: (why?: AbortReason) => void): void
+  verifyRanges(checks: readonly DigestRange[], done: (why?: AbortReason) => void): void
 }
 
 /** Proposes a command of the coordinator. */

@@ -4,7 +4,7 @@ import type { CallOptions, Entry, Key } from '../../client/api/key-api.ts'
 import type { ClientInternals } from '../../client/calls/internals.ts'
 import { toPromise } from '../../client/calls/promises.ts'
 import { clusterMapOf } from '../../client/keys/scan.ts'
-import { logOfKey } from '../../client/operations/transactions/consistent-get.ts'
+import { logOfKey } from '../../client/operations/transactions/read-keys.ts'
 import type { OnOutcome } from '../../client/routing/calls/types.ts'
 
 const REQUEST_KEYS_MAX = 256

@@ -1,6 +1,6 @@
 import { NO_BYTES } from '../../base/protocol/bytes.ts'
 import type { AbortReason } from '../../base/protocol/commands/result.ts'
-import { isRangeCheck } from '../../base/protocol/commit/transaction.ts'
+import { isDigestRange } from '../../base/protocol/commit/transaction.ts'
 import { failure, type OrFailure } from '../../base/protocol/errors.ts'
 import type { CallOptions, Key } from '../../client/api/key-api.ts'
 import { type ClientInternals, internalsOf } from '../../client/calls/internals.ts'
@@ -9,11 +9,12 @@ import { toPromise } from '../../client/calls/promises.ts'
 import { fullKeyOf, iterateScan, partitionCount, scanTarget } from '../../client/keys/scan.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
 import type { StreamEntry, StreamQuery } from '../../client/operations/scans/scan.ts'
-import { isUnchanged, toReadSet } from '../../client/operations/transactions/consistent-get.ts'
+import { toReadSet } from '../../client/operations/transactions/consistent-get.ts'
 import {
   type ScannedRange,
   verifyRanges
 } from '../../client/operations/transactions/range-verification.ts'
+import { isUnchanged } from '../../client/operations/transactions/read-checks.ts'
 import type { ReadKey } from '../../client/operations/transactions/transaction-steps.ts'
 import type { CallOf, CallOperation, CallOutcome } from '../../client/routing/calls/types.ts'
 import { PendingWrites } from '../../client/transactions/pending-writes.ts'
@@ -129,7 +130,7 @@ export class VerifiedReads implements QueryReader {
   async #areRangesUnchanged(): Promise<boolean> {
     const { context, timeoutMs } = this.#client
     const checks = this.#scans
-      .flatMap((scan) => scan.checks().filter(isRangeCheck))
+      .flatMap((scan) => scan.digestChecks().filter(isDigestRange))
       .map((range: ScannedRange) => ({ ...range, noCreationAfter: range.readAt ?? -1 }))
     const { call, clock, merging } = context
     // The first round had a timeout for each page.

@@ -3,6 +3,7 @@ import { CLIENT_REPORT } from '../../../src/base/protocol/access/client-report.t
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
 import { groupOfPartition } from '../../../src/base/protocol/ids.ts'
+import { partitionSetOf } from '../../../src/base/protocol/keys/partition-set.ts'
 import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import { encodeWatchQuery } from '../../../src/base/protocol/reads/watch.ts'
@@ -42,10 +43,18 @@ function poll(node: string, prefix: string, holdMs: number): CallOperation {
   return { kind: 'watch', node, group: 1, query }
 }
 
+const LOG_READ = { kind: 'log-read', group: 1, keys: [], scans: [], checks: [] } as const
+const partitions = partitionSetOf([1])
+
 /** A get of the key, and snapshots that have it at each position among keys of ada. */
 function readsOf(key: string): readonly CallOperation[] {
   const keysWith = (at: number) => ['ada/a', 'ada/b'].toSpliced(at, 0, key).map(utf8)
-  return [get(key), ...[0, 1, 2].map((at) => ({ kind: 'get-many', keys: keysWith(at) }) as const)]
+  const snapshots = [0, 1, 2].map(keysWith).flatMap((keys): CallOperation[] => [
+    { kind: 'get-many', keys },
+    { ...LOG_READ, keys },
+    { ...LOG_READ, checks: keys.map((key) => ({ type: 'revision', key, revision: 0 })) }
+  ])
+  return [get(key), ...snapshots]
 }
 
 /** One call of each kind. The transactions also write a key of ada. */
@@ -68,6 +77,9 @@ function callsBelow(prefix: string, node: string): readonly CallOperation[] {
     mutate({ type: 'touch', key }),
     mutate({ type: 'delete', key }),
     { kind: 'scan', group: 1, scan, consistency: 'strong' },
+    { ...LOG_READ, scans: [{ partitions, share: 9, scan }] },
+    { ...LOG_READ, checks: [{ type: 'range', ...scan, partitions, stamp: 0 }] },
+    { ...transact, checks: [{ type: 'range', ...scan, partitions, stamp: 0 }], hasOneResult: true },
     poll(node, prefix, 0),
     { ...transact, writes: [own, { type: 'delete', key }] },
     { ...transact, checks: [{ type: 'exists', key, exists: true }] },

@@ -197,6 +197,7 @@ function drawTiny(random: Random): Partial<NodeLimits> {
     recentChangesMax: 1 + random.below(60),
     recentBytesMax: 900 + random.below(36_000),
     nodeRecentBytesMax: 2_000 + random.below(50_000),
+    recentWriteBytesMax: 100 * 2 ** random.fork('recent writes').below(12),
     largeValueBytes: 12 + random.below(40),
     mediumValueBytes: 12 + random.below(20),
     locationCacheBytes: random.below(4_096),

@@ -67,7 +67,7 @@ test('the log of slow requests shows how long the round has taken', () => {
   const logger = new RecordingLogger(false)
   const fixture = new ReadFixture(3, { logger, slowMs: 50 })
   fixture.roundTrips(() => fixture.getMany(KEYS))
-  const expected = { kind: 'get-many', roundMs: expect.closeTo(100, -1) }
+  const expected = { kind: 'log-read', roundMs: expect.closeTo(100, -1) }
   expect(logger.of('slow request').at(-1)).toMatchObject(expected)
 })
 

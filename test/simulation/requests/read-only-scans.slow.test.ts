@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { utf8Text } from '../../../src/base/protocol/bytes.ts'
+import { isRangeCheck } from '../../../src/base/protocol/commit/transaction.ts'
 import { decodeMergedScan, encodeMergedScan } from '../../../src/base/protocol/reads/merged-scan.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
@@ -28,23 +29,22 @@ const keysIn = async (tx: Pick<Tx, 'scan'>, range: Range): Promise<string[]> =>
   (await toArray(tx.scan(range))).map(({ key }) => key)
 
 /**
- * Counts the client's commits and second scans. A second scan is sent only when `before` has
- * resolved, and after the reply to the previous one.
+ * Counts the client's commits and checks. A check is sent only when `before` has resolved, and
+ * after the reply to the previous one.
  */
 function observe(kv: KeyMesh, before?: (start: string) => Promise<unknown>) {
   const { context } = internalsOf(kv, '')
   const { call } = context
-  const counts = { commits: 0, rescans: 0 }
+  const counts = { commits: 0, checks: 0 }
   let previous: Promise<unknown> = Promise.resolve()
   const observed: typeof call = (operation, options, done) => {
     const sent = operation as CallOperation
     if (sent.kind === 'transact') counts.commits++
-    const isRescan =
-      (sent.kind === 'scan' || sent.kind === 'merged-scan') && sent.scan.asksForCreation
-    if (isRescan) counts.rescans++
-    if (!isRescan || before === undefined) return call(operation, options, done)
+    const checks = sent.kind === 'log-read' ? sent.checks : []
+    if (checks.length > 0) counts.checks++
+    if (checks.length === 0 || before === undefined) return call(operation, options, done)
     previous = previous.then(async () => {
-      await before(utf8Text(sent.scan.start) ?? '')
+      for (const { start } of checks.filter(isRangeCheck)) await before(utf8Text(start) ?? '')
       await new Promise((resolve) => call(operation, options, (outcome) => resolve(done(outcome))))
     })
     return () => {}
@@ -53,7 +53,7 @@ function observe(kv: KeyMesh, before?: (start: string) => Promise<unknown>) {
   return counts
 }
 
-/** Creates more keys than any partition remembers, on both sides of the scanned ranges. */
+/** By default creates more keys than a leader remembers, on both sides of the scanned ranges. */
 async function createMany({ clients: [, writer] }: Program, count = 1_000): Promise<void> {
   const keys = Array.from({ length: count }, (_, i) => `${i % 2 ? 'z' : '0'}${i}`.padEnd(100, '.'))
   await writer.batch(keys.map((put) => ({ put, value: 1 })))
@@ -82,7 +82,7 @@ const DISTURBANCES: Record<string, (program: Program, logs: number) => Promise<v
 }
 
 describe.each(LOG_COUNTS)('with %i logs', (logs) => {
-  const options = { logs, changesLogs: true }
+  const options = { logs, changesLogs: true, limits: { recentWriteBytesMax: 200_000 } }
   const cases = Object.keys(DISTURBANCES).flatMap((after) => [
     { after, left: 'a/', right: 'b/', throws: false },
     { after, left: '{a}', right: '{b}', throws: true }
@@ -141,7 +141,7 @@ describe.each(LOG_COUNTS)('with %i logs', (logs) => {
     })
   })
 
-  test('more creations than a partition remembers cost a commit, but no second run', async () => {
+  test('more writes than a leader remembers cost a commit, but no second run', async () => {
     await runProgram('forgotten', options, async (program) => {
       const [kv] = program.clients
       const counts = observe(kv)
@@ -149,6 +149,7 @@ describe.each(LOG_COUNTS)('with %i logs', (logs) => {
         await keysIn(tx, { prefix: 'p/' })
         await createMany(program)
         await program.runtime.sleep(SETTLE_MS)
+        await tx.get('single')
         return tx.attempt
       })
       expect([attempt, counts.commits]).toEqual([1, 1])
@@ -202,15 +203,42 @@ test('a creation between two pages of the first scan is noticed', async () => {
   await runProgram('pages', {}, async ({ clients: [kv, writer] }) => {
     const value = 'x'.repeat(100_000)
     for (let i = 10; i < 30; i++) await writer.put(`{t}${i}`, value)
-    const counts = observe(kv)
-    await kv.transaction(async (tx) => {
+    const attempt = await kv.transaction(async (tx) => {
       for await (const { key } of tx.scan({ prefix: '{t}' })) {
-        if (key !== '{t}10') continue
+        if (key !== '{t}10' || tx.attempt > 1) continue
         await writer.put('{t}0', 1)
         await writer.delete('{t}0')
       }
+      return tx.attempt
     })
-    expect(counts.commits).toBe(1)
+    expect(attempt).toBe(2)
+  })
+})
+
+test('reads of one state of a log need no check', async () => {
+  await runProgram('unchanged', { logs: 1 }, async ({ clients: [kv] }) => {
+    await kv.batch(['p/1', 'q'].map((put) => ({ put, value: 1 })))
+    const counts = observe(kv)
+    await kv.transaction(async (tx) => [await keysIn(tx, { prefix: 'p/' }), await tx.get('q')])
+    expect(counts).toEqual({ commits: 0, checks: 0 })
+  })
+})
+
+test.each(LOG_COUNTS)('with %i logs, an absent key must have stayed absent', async (logs) => {
+  await runProgram('absent', { logs }, async ({ clients: [kv, writer], runtime }) => {
+    const move = async (from: string, to: string): Promise<void> => {
+      await writer.batch([{ delete: from }, { put: to, value: 1 }])
+      await runtime.sleep(SETTLE_MS)
+    }
+    await move('a', 'b')
+    const found = await kv.transaction(async (tx) => {
+      const first = await tx.get('a')
+      if (tx.attempt === 1) await move('b', 'a')
+      const second = await tx.get('b')
+      if (tx.attempt === 1) await move('a', 'b')
+      return [first, second]
+    })
+    expect(found).toEqual([undefined, 1])
   })
 })
 

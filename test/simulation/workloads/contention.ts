@@ -3,7 +3,7 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
 import type { Failure } from '../../../src/base/protocol/errors.ts'
 import type { CallContext } from '../../../src/client/operations/call-context.ts'
-import { readAll } from '../../../src/client/operations/transactions/consistent-get.ts'
+import { readAll } from '../../../src/client/operations/transactions/read-keys.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import { TransactionRetries } from '../../../src/client/operations/transactions/transaction-retries.ts'
 import {

@@ -9,6 +9,18 @@ export function placementOf({ placements }: ClusterMap, group: GroupId): Placeme
   return found?.group === group ? found : placements.find((one) => one.group === group)
 }
 
+const LOGS_OF_GROUPS = new WeakMap<ClusterMap, readonly LogId[]>()
+
+/** The log of each group, indexed by the group. */
+export function logsOfGroups(map: ClusterMap): readonly LogId[] {
+  const known = LOGS_OF_GROUPS.get(map)
+  if (known !== undefined) return known
+  const logs: LogId[] = []
+  for (const placement of map.placements) logs[placement.group] = logOf(placement)
+  LOGS_OF_GROUPS.set(map, logs)
+  return logs
+}
+
 /** The groups in each log, with the host first. */
 export function groupsByLog({ placements }: ClusterMap): ReadonlyMap<LogId, readonly GroupId[]> {
   const logs = new Map<GroupId, GroupId[]>()

@@ -2,29 +2,42 @@ import { sha256 } from '@noble/hashes/sha2.js'
 import { ByteWriter, NO_BYTES } from '../bytes.ts'
 import { constant, raw, type ValueOf, varint, within } from '../encoding/layout.ts'
 import { struct } from '../encoding/struct.ts'
+import { PARTITION_SET } from '../keys/partition-set.ts'
 import { KEY_SPAN, type KeySpan, type ScanEntry } from '../reads/scan.ts'
 
-/** The maximum number of keys that one transaction may scan. The commit reads them all again. */
+/** The maximum number of keys that one transaction may scan. A commit may read them all again. */
 export const SCANNED_KEYS_MAX = 10_000
 /**
- * The maximum number of range checks per transaction. A scan needs one for each partition that it
- * reads.
+ * The maximum number of range checks per transaction. With digests, a scan needs one for each
+ * partition that it reads.
  */
 export const RANGE_CHECKS_MAX = 4_096
 const DIGEST_BYTES = 32
 /** Most partitions have no key in a short range. A page without transactions drops SHA-256. */
 const EMPTY_DIGEST = /* @__PURE__ */ sha256(NO_BYTES)
 
+export type RangeCheck = StampedRange | DigestRange
+
 /**
- * The condition that `group` has the same keys and revisions in the span as when it was scanned.
- * The state machine cannot read ranges, so it only stores a range intent. The transaction
- * coordinator then scans the span again and compares the result with `count` and `digest`.
+ * The condition that no key of the span has changed in these partitions since their log had this
+ * stamp. The log's leader checks it, and the state machine only stores its range intent.
  */
-export type RangeCheck = ValueOf<typeof RANGE_CHECK> & {
+export type StampedRange = ValueOf<typeof STAMPED_RANGE>
+export const STAMPED_RANGE = struct({ type: constant('range') }, KEY_SPAN, {
+  partitions: PARTITION_SET,
+  stamp: varint
+})
+
+/**
+ * The condition that `group` has the same keys and revisions in the span as when it was scanned. It
+ * needs no memory of the leader, but a round of its own: with all range intents stored, the
+ * coordinator scans the span again and compares the result with `count` and `digest`.
+ */
+export type DigestRange = ValueOf<typeof DIGEST_RANGE> & {
   /** An index after which no key may have been created in the span. */
   readonly noCreationAfter?: number
 }
-export const RANGE_CHECK = struct({ type: constant('range') }, KEY_SPAN, {
+export const DIGEST_RANGE = struct({ type: constant('range') }, KEY_SPAN, {
   group: varint,
   count: within(varint, [0, SCANNED_KEYS_MAX], (n) => `too many keys in a range check: ${n}`),
   digest: raw(DIGEST_BYTES)

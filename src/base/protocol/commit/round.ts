@@ -1,6 +1,7 @@
 import { type DataOperation, valueBytesOf } from '../keys/operation.ts'
 import { ROUND_MEMBERS_MAX } from '../limits.ts'
-import type { TransactionId, Work } from './transaction.ts'
+import { rangeCheckSize } from './range-check.ts'
+import { isDigestRange, type TransactionId, type Work } from './transaction.ts'
 
 // A round commits many transactions, its members, with one command in each log. Members that depend
 // on each other form a chain, which commits as a whole (docs/contributing/internals.md).
@@ -26,8 +27,9 @@ export const roundOf = ({ session, seq }: TransactionId): TransactionId => ({
 export function weightOf({ checks, writes, priority }: Work): number {
   let weight = priority === undefined ? 0 : Infinity
   for (const check of checks) {
-    if (check.type === 'range' || (check.type === 'lock' && check.leasedKey)) return Infinity
-    weight += KEY_WEIGHT + check.key.length + (check.type === 'value' ? check.value.length : 0)
+    if (isDigestRange(check) || (check.type === 'lock' && check.leasedKey)) return Infinity
+    weight += KEY_WEIGHT + (check.type === 'range' ? rangeCheckSize(check) : check.key.length)
+    if (check.type === 'value') weight += check.value.length
   }
   for (const write of writes)
     weight += hasUnknownSize(write) ? Infinity : KEY_WEIGHT + write.key.length + valueBytesOf(write)

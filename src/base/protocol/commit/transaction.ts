@@ -18,6 +18,7 @@ import { ifTag, struct } from '../encoding/struct.ts'
 import { type UnionOf, variant } from '../encoding/union.ts'
 import { type GroupId, HEX_ID } from '../ids.ts'
 import { DATA_CODEC, type DataOperation, readKey } from '../keys/operation.ts'
+import { hasPartition } from '../keys/partition-set.ts'
 import { hashedPart } from '../keys/partitioning.ts'
 import {
   FORGET_BATCH_MAX,
@@ -30,11 +31,14 @@ import {
 } from '../limits.ts'
 import { type Priority, TRANSACTION_PRIORITY } from './pessimistic-lock.ts'
 import {
-  RANGE_CHECK,
+  DIGEST_RANGE,
+  type DigestRange,
   RANGE_CHECKS_MAX,
   type RangeCheck,
   rangeCheckSize,
-  SCANNED_KEYS_MAX
+  SCANNED_KEYS_MAX,
+  STAMPED_RANGE,
+  type StampedRange
 } from './range-check.ts'
 
 /** Identifies one attempt of a transaction. A retry after an abort has a new `seq`. */
@@ -88,6 +92,10 @@ export function leaseProblem(lock: Uint8Array, key: Uint8Array): string | undefi
 export type WorkCheck = Check | RangeCheck
 
 export const isRangeCheck = (check: WorkCheck): check is RangeCheck => check.type === 'range'
+export const isStampedRange = (check: WorkCheck): check is StampedRange =>
+  check.type === 'range' && 'stamp' in check
+export const isDigestRange = (check: WorkCheck): check is DigestRange =>
+  check.type === 'range' && 'digest' in check
 
 /** The keys and lock names that the work checks or writes, without its ranges. */
 export function keysOfWork({ checks, writes }: Work): readonly Uint8Array[] {
@@ -95,11 +103,11 @@ export function keysOfWork({ checks, writes }: Work): readonly Uint8Array[] {
 }
 
 /**
- * Whether two-phase commit is needed. A range check needs it even in a single group, because ranges
- * are verified between the phases.
+ * Whether two-phase commit may be needed. A digest needs it even in a single group, because it is
+ * verified between the phases.
  */
 export function needsTwoPhases(parts: readonly Work[]): boolean {
-  return parts.length > 1 || parts[0]?.checks.some(isRangeCheck) === true
+  return parts.length > 1 || parts[0]?.checks.some(isDigestRange) === true
 }
 
 /** A transaction's work in one group. All checks run first, then the writes in order. */
@@ -133,8 +141,15 @@ export interface Transact {
   readonly parts: readonly Part[]
   /** Whether a low disk accepts its puts. */
   readonly allowsLowDisk?: boolean
+  /**
+   * Only the anchor stores a result, and a part without writes may get no vote. Such a transaction
+   * may have stamped ranges, and a leader removes the checks that it can prove.
+   */
+  readonly hasOneResult?: boolean
   readonly idempotent?: IdempotentTransaction
 }
+
+export const ONE_RESULT_SINCE = 8
 
 export type TransactionOperation = Transact | CommitStep
 
@@ -157,6 +172,9 @@ const PRIORITY = 7
 const EXPIRY_TIME = 9
 /** A range check, followed by its `noCreationAfter`. */
 const RANGE_SINCE = 10
+const STAMPED = 11
+/** The values 0 and 1 of this byte chose the order of the PREPAREs before version 7. */
+const ONE_RESULT = 2
 
 /** The public form of a transaction id: SESSION-SEQ-ANCHOR. */
 const TRANSACTION_ID_PATTERN = /^([0-9a-f]{32})-([1-9]\d{0,15})-([1-9]\d{0,9})$/
@@ -164,6 +182,11 @@ const GROUP_MAX = 0xffff_ffff
 
 export const GROUP = within(varint, [1, GROUP_MAX], (group) => `group ${group} is not a partition`)
 const LOCK_CHECK = struct({ type: constant('lock') }, LOCK_NAME, { token: varint })
+export const WORK_CHECK = layout<WorkCheck>({
+  size: checkSize,
+  write: writeCheck,
+  read: (reader) => readCheck(reader, reader.u8())
+})
 /** It is empty if its partition only stores the idempotency key. */
 export const WORK = layout<Work>({
   size: workSize,
@@ -173,7 +196,7 @@ export const WORK = layout<Work>({
 
 // The codecs of a usual transaction are written by hand for speed.
 
-/** It is empty if its partition only stores the idempotency key. */
+/** It is empty if its partition only stores the result or the idempotency key. */
 export const PART = layout<Part>({
   size: (part) => workSize(part) + 16,
   write: (writer, part) => writeWork(writer.varint(part.group).varint(part.knownApplied), part),
@@ -186,9 +209,9 @@ export const TRANSACT_CODEC: Codec<Transact> = {
     TRANSACT_TAGS[(allowsLowDisk ? 1 : 0) + (idempotent ? 2 : 0)] as number,
   size: ({ parts, idempotent }) =>
     parts.reduce((sum, part) => sum + PART.size(part), idempotentSize(idempotent)),
-  write(writer, { idempotent, parts }) {
+  write(writer, { idempotent, parts, hasOneResult }) {
     if (idempotent !== undefined) IDEMPOTENT_TRANSACTION.write(writer, idempotent)
-    writer.u8(0).varint(parts.length)
+    writer.u8(hasOneResult ? ONE_RESULT : 0).varint(parts.length)
     for (const part of parts) PART.write(writer, part)
   },
   read(reader, tag) {
@@ -232,8 +255,10 @@ export const COMMIT_STEP_CODECS = {
 }
 
 function readTransact(reader: ByteReader, idempotent: IdempotentTransaction | undefined): Transact {
-  reader.boolean() // Before version 7, this chose the order of the PREPAREs.
-  let mayBeEmpty = idempotent !== undefined
+  const form = reader.u8()
+  if (form > ONE_RESULT) throw new Malformed(`unknown form ${form} of a transaction`)
+  const hasOneResult = form === ONE_RESULT
+  let mayBeEmpty = idempotent !== undefined || hasOneResult
   const parts = reader.list(TRANSACTION_GROUPS_MAX, (): Part => {
     const part = readPart(reader, mayBeEmpty)
     mayBeEmpty = false
@@ -249,8 +274,10 @@ function readTransact(reader: ByteReader, idempotent: IdempotentTransaction | un
     }
     last = group
   }
-  checkRanges(parts)
-  const transact = { type: 'transact', parts } as const
+  checkRanges(parts, hasOneResult)
+  const transact: Transact = hasOneResult
+    ? { type: 'transact', parts, hasOneResult }
+    : { type: 'transact', parts }
   return idempotent === undefined ? transact : { ...transact, idempotent }
 }
 
@@ -264,14 +291,17 @@ function readPart(reader: ByteReader, mayBeEmpty: boolean): Part {
 }
 
 /** Throws Malformed if a range check is in the wrong part, or if there is too much to scan. */
-function checkRanges(parts: readonly Part[]): void {
+function checkRanges(parts: readonly Part[], mayHaveStamps: boolean): void {
   let ranges = 0
   let keys = 0
   for (const { group, checks } of parts) {
     for (const check of checks) {
       if (check.type !== 'range') continue
-      if (check.group !== group) throw new Malformed('a range check is in the wrong part')
-      keys += check.count
+      const fits = isStampedRange(check)
+        ? mayHaveStamps && hasPartition(check.partitions, group)
+        : check.group === group
+      if (!fits) throw new Malformed('a range check is in the wrong part')
+      if (isDigestRange(check)) keys += check.count
       if (++ranges > RANGE_CHECKS_MAX || keys > SCANNED_KEYS_MAX) {
         throw new Malformed('the transaction checks too many ranges or scanned keys')
       }
@@ -288,12 +318,14 @@ export function problemIfEmpty({ checks, writes }: Work): Problem {
   return isEmpty && 'a part of the transaction has no checks and no writes'
 }
 
+function checkSize(check: WorkCheck): number {
+  if (check.type === 'range') return rangeCheckSize(check)
+  return check.key.length + 16 + (check.type === 'value' ? check.value.length : 0)
+}
+
 function workSize({ checks, writes }: Work): number {
   let size = 8
-  for (const check of checks) {
-    if (check.type === 'range') size += rangeCheckSize(check)
-    else size += check.key.length + 16 + (check.type === 'value' ? check.value.length : 0)
-  }
+  for (const check of checks) size += checkSize(check)
   for (const write of writes) size += DATA_CODEC.size(write)
   return size
 }
@@ -312,7 +344,8 @@ function writeWork(writer: ByteWriter, { checks, writes, priority, expiryTime }:
 export function writeCheck(writer: ByteWriter, check: WorkCheck): void {
   switch (check.type) {
     case 'range':
-      RANGE_CHECK.write(
+      if (isStampedRange(check)) return STAMPED_RANGE.write(writer.u8(STAMPED), check)
+      DIGEST_RANGE.write(
         writer.u8(check.noCreationAfter === undefined ? CHECK.range : RANGE_SINCE),
         check
       )
@@ -366,8 +399,10 @@ function readWork(reader: ByteReader, mayBeEmpty = false): Work {
 }
 
 function readCheck(reader: ByteReader, kind: number): WorkCheck {
-  if (kind === CHECK.range) return RANGE_CHECK.read(reader)
-  if (kind === RANGE_SINCE) return { ...RANGE_CHECK.read(reader), noCreationAfter: reader.varint() }
+  if (kind === STAMPED) return STAMPED_RANGE.read(reader)
+  if (kind === CHECK.range) return DIGEST_RANGE.read(reader)
+  if (kind === RANGE_SINCE)
+    return { ...DIGEST_RANGE.read(reader), noCreationAfter: reader.varint() }
   if (kind === CHECK.lock) return LOCK_CHECK.read(reader)
   if (kind === CHECK.lease) return readLeaseCheck(reader)
   const key = readKey(reader)

@@ -7,6 +7,8 @@ import {
 } from '../commands/command.ts'
 import { ANCHORED_CLAIMS_SINCE } from '../commands/idempotency.ts'
 import { WRITE_BATCHES_SINCE } from '../commands/write-batch.ts'
+import { LOG_READS_SINCE } from '../commit/log-read.ts'
+import { ONE_RESULT_SINCE } from '../commit/transaction.ts'
 import { settingsSince } from '../settings/table.ts'
 import { PROTOCOL_VERSION } from './handshake.ts'
 import type { Request, RequestKind } from './request.ts'
@@ -24,7 +26,7 @@ const NEW_OPERATIONS: { readonly [Type in Operation['type']]?: number } = {
   'copy-target': COPY_TARGETS_SINCE,
   'write-batch': WRITE_BATCHES_SINCE
 }
-const NEW_REQUESTS: { readonly [Kind in RequestKind]?: number } = {}
+const NEW_REQUESTS: { readonly [Kind in RequestKind]?: number } = { 'log-read': LOG_READS_SINCE }
 
 /** What every other format requires. */
 const ANY_VERSION = 1
@@ -34,6 +36,7 @@ export const frameSince = (kind: number): number => NEW_FRAMES[kind] ?? ANY_VERS
 export function commandSince({ operation }: Command): number {
   if (operation.type === 'change-cluster' && operation.change.type === 'set')
     return settingsSince(operation.change.settings)
+  if (operation.type === 'transact' && operation.hasOneResult) return ONE_RESULT_SINCE
   if (operation.type === 'claim' && operation.anchor !== undefined) return ANCHORED_CLAIMS_SINCE
   return NEW_OPERATIONS[operation.type] ?? ANY_VERSION
 }

@@ -35,6 +35,8 @@ export const REQUESTS = {
   get: { ...REPLICA, tag: 0, limit: 'reads' },
   /** Keys of one log → their records at one moment, from the leader; see encodeReads. */
   'get-many': { ...REPLICA, tag: 18, limit: 'reads' },
+  /** LogRead → LogReply. With scans, their limit applies. */
+  'log-read': { ...REPLICA, tag: 43, limit: 'reads' },
   /** Command → Result. See also OPERATIONS. */
   mutate: { ...REPLICA, tag: 1, limit: 'mutations' },
   /** Fetches the applied index of any replica, for `Command.knownApplied`. */
@@ -258,6 +260,7 @@ function headOf(request: Request, stamp: Stamp | undefined): readonly unknown[] 
 export const FOLLOWER_READS = new Set<RequestKind>([
   'get',
   'get-many',
+  'log-read',
   'scan',
   'scans',
   'merged-scan'

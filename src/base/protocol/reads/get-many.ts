@@ -1,5 +1,5 @@
-import { ByteReader, ByteWriter, Malformed } from '../bytes.ts'
-import { bytes, checked, list } from '../encoding/layout.ts'
+import { Malformed } from '../bytes.ts'
+import { bytes, checked, layout, list } from '../encoding/layout.ts'
 import type { GroupId } from '../ids.ts'
 import { KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../limits.ts'
 
@@ -32,26 +32,19 @@ export function keyCountOf([low = 0, high = 0]: Uint8Array): number {
   return low < 0x80 ? low : low - 0x80 + 0x80 * high
 }
 
-/**
- * Layout: count · group, applied index, read with its length. The list is empty if the leader could
- * not read all keys at once. It is written by hand for speed.
- */
-export function encodeReads(reads: readonly EncodedRead[]): Uint8Array {
-  const writer = new ByteWriter(reads.reduce((sum, { read }) => sum + read.length + 16, 2))
-  writer.varint(reads.length)
-  for (const { group, applied, read } of reads) writer.varint(group).varint(applied).bytes(read)
-  return writer.finish()
-}
+/** It is written by hand for speed. */
+export const ENCODED_READ = layout<EncodedRead>({
+  size: ({ read }) => read.length + 16,
+  write: (writer, { group, applied, read }) => writer.varint(group).varint(applied).bytes(read),
+  read: (reader) => ({ group: reader.varint(), applied: reader.varint(), read: reader.bytes() })
+})
+
+/** The list is empty if the leader could not read all keys at once. */
+export const encodeReads = list(TRANSACTION_OPERATIONS_MAX, ENCODED_READ).encode
 
 /** Throws Malformed. `count` is the number of keys in the request. */
 export function decodeReads(body: Uint8Array, count: number): readonly EncodedRead[] {
-  const reader = new ByteReader(body)
-  const reads = reader.list(count, () => ({
-    group: reader.varint(),
-    applied: reader.varint(),
-    read: reader.bytes()
-  }))
-  reader.end()
+  const reads = list(count, ENCODED_READ).decode(body)
   if (reads.length > 0 && reads.length < count)
     throw new Malformed(`the reply has ${reads.length} records for ${count} keys`)
   return reads

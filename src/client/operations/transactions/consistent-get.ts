@@ -1,17 +1,14 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
-import { type Coroutine, inParallel } from '../../../base/platform/coroutine.ts'
-import { logOf, placementOf } from '../../../base/protocol/cluster/log-placement.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import type { TransactionRef } from '../../../base/protocol/commit/transaction.ts'
 import { type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
-import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
-import type { Consistency } from '../../../base/protocol/links/request.ts'
-import { MANY_KEY_BYTES_MAX, totalBytes } from '../../../base/protocol/reads/get-many.ts'
+import { TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
 import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
-import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import type { ObservedGroup, RequestOptions } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
+import { checkSnapshot } from './read-checks.ts'
+import { type ReadQuery, readAll } from './read-keys.ts'
 import { TransactionRetries } from './transaction-retries.ts'
 import {
   distinct,
@@ -22,21 +19,10 @@ import {
   sharedModes
 } from './transaction-steps.ts'
 
-/**
- * The maximum number of rereads. If the keys are still changing after that, the read takes
- * pessimistic locks. With many keys, it takes them after the first reread.
- */
-const REREADS_MAX = 5
-
-const READS_IN_FLIGHT_MAX = 64
-/**
- * For keys that were read before, and so are known to fit. Fewer round trips give them less time to
- * change, or keep writers waiting for less long.
- */
-const REREADS_IN_FLIGHT_MAX = 256
-/** Over a longer round trip, a read sends more at once, to finish within its pessimistic locks. */
-const PESSIMISTIC_ROUND_MS = 100
-const CANNOT_HOLD = failure('overloaded', 'the node cannot hold the values now')
+/** If the keys have changed this often before their check, the read takes pessimistic locks. */
+const ATTEMPTS_MAX = 5
+/** With more keys, it takes them after the first change. */
+const OPTIMISTIC_KEYS_MAX = 64
 
 /** In the order of the keys. */
 type Records = readonly (ReadRecord | undefined)[]
@@ -48,8 +34,6 @@ export type SnapshotOutcome = OrFailure<{
   readonly groups: readonly ObservedGroup[]
 }>
 
-export type ReadAllOutcome = OrFailure<{ readonly reads: ReadSet }>
-
 export interface ValidReads {
   readonly reads: ReadSet
   readonly groups: readonly ObservedGroup[]
@@ -59,16 +43,10 @@ export interface ValidReads {
 
 type Validation = Coroutine<OrFailure<ValidReads>>
 
-interface ReadQuery {
-  readonly keys: readonly Uint8Array[]
-  readonly consistency: Consistency
-  readonly isReread?: boolean
-}
-
 /** Reads the records in the order of `keys`. Strong reads all come from one point in time. */
 export function readMany(
   context: CallContext,
-  { keys, consistency }: Pick<ReadQuery, 'keys' | 'consistency'>,
+  { keys, consistency }: ReadQuery,
   options: RequestOptions,
   done: (read: ReadManyOutcome) => void
 ): Cancel {
@@ -80,9 +58,9 @@ export function readMany(
 }
 
 /**
- * Reads keys at one point in time. Within a log, its leader does that in one request. Otherwise the
- * keys are read twice and their revisions compared, because the store keeps no old versions and
- * read intents would cost log syncs.
+ * Reads keys at one point in time. Within a log, one request does that. Otherwise each log is asked
+ * afterwards whether its keys have changed, because the store keeps no old versions and read intents
+ * would cost log syncs.
  */
 export function readSnapshot(
   context: CallContext,
@@ -106,44 +84,41 @@ function* readAndValidate(loop: TransactionRetries, keys: readonly Uint8Array[])
     const message = `the read has ${keys.length} keys; the maximum is ${TRANSACTION_OPERATIONS_MAX}`
     return { ok: false, failure: failure('too_large', message) }
   }
-  const first = yield* readTogether(loop, keys)
+  const first = yield* readStrongly(loop, keys)
   return first.ok ? yield* validateReads(loop, first.reads) : first
 }
 
-/**
- * Turns strong reads into a snapshot. If a second round of reads finds no change, all values were
- * current between the last reply of the first round and the first request of the second.
- */
-export function* validateReads(loop: TransactionRetries, reads: ReadSet): Validation {
-  const isAtomic = reads.size <= 1 || [...reads.values()].every((read) => read.isOfSnapshot)
-  if (isAtomic) return asValid(reads)
-  const keys = [...reads.values()].map(({ key }) => key)
+/** Turns strong reads into a snapshot, for which it may have to repeat them. */
+export function* validateReads(loop: TransactionRetries, first: ReadSet): Validation {
   // No back-off: it would only give the keys more time to change.
-  for (let last = reads, rereads = 1; ; rereads++) {
-    const next = yield* reread(loop, keys)
+  for (let reads = first, attempts = 1; ; attempts++) {
+    const checked = yield* checkSnapshot(loop, { keys: reads, scanned: [] })
+    if (!checked.ok) return checked
+    if (checked.verdict === 'current') return asValid(reads)
+    const keys = Array.from(reads.values(), ({ key }) => key)
+    const isCostly = keys.length > OPTIMISTIC_KEYS_MAX || loop.isLate
+    if (isCostly || attempts >= ATTEMPTS_MAX) return yield* readUnderLocks(loop, keys)
+    const next = yield* readStrongly(loop, keys)
     if (!next.ok) return next
-    if (isUnchanged(last, next.reads)) return asValid(next.reads)
-    const isCostly = keys.length > READS_IN_FLIGHT_MAX || loop.isLate
-    if (isCostly || rereads >= REREADS_MAX) return yield* readUnderLocks(loop, keys)
-    last = next.reads
+    reads = next.reads
   }
 }
 
 /**
- * Waits until nobody else writes the keys, and reads them twice. If the two reads differ, a
- * transaction validates the second. That is the last resort, because other transactions' pending
- * writes often block it.
+ * Waits until nobody else writes the keys, and reads them. If their check fails nevertheless, a
+ * transaction validates them. That is the last resort, because other transactions' pending writes
+ * often block it.
  */
 function* readUnderLocks(loop: TransactionRetries, keys: readonly Uint8Array[]): Validation {
   const modes = sharedModes(keys)
   let failed = yield* loop.retry('moved', modes, true)
   while (failed === undefined) {
-    const first = yield* reread(loop, keys)
-    if (!first.ok) return first
-    const second = yield* reread(loop, keys)
-    if (!second.ok) return second
-    const { reads } = second
-    if (isUnchanged(first.reads, reads)) return asValid(reads)
+    const all = yield* readStrongly(loop, keys)
+    if (!all.ok) return all
+    const { reads } = all
+    const checked = yield* checkSnapshot(loop, { keys: reads, scanned: [] })
+    if (!checked.ok) return checked
+    if (checked.verdict === 'current') return asValid(reads)
     probe('operations: a transaction validates a snapshot')
     const outcome = yield* loop.transact({ checks: revisionChecks(keys, reads), writes: [] })
     if (!outcome.ok) return { ok: false, failure: asReadFailure(outcome.failure) }
@@ -155,8 +130,8 @@ function* readUnderLocks(loop: TransactionRetries, keys: readonly Uint8Array[]):
   return { ok: false, failure: failed }
 }
 
-const reread = (loop: TransactionRetries, keys: readonly Uint8Array[]) =>
-  readAll(loop, { keys, consistency: 'strong', isReread: true })
+const readStrongly = (loop: TransactionRetries, keys: readonly Uint8Array[]) =>
+  readAll(loop, { keys, consistency: 'strong' })
 
 const asValid = (reads: ReadSet) => ({ ok: true, reads, groups: groupsOf(reads) }) as const
 
@@ -175,92 +150,7 @@ export function groupsOf(
   return [...highest].sort(([a], [b]) => a - b).map(([group, applied]) => ({ group, applied }))
 }
 
-/**
- * Whether no key changed between two rounds of reads. Revisions never repeat, so comparing them
- * suffices for existing keys. A missing key must have been absent since the first round.
- */
-export function isUnchanged(first: ReadSet, second: ReadSet): boolean {
-  for (const [name, { record, applied }] of first) {
-    const { absentSince = Number.POSITIVE_INFINITY } = second.get(name) ?? {}
-    if (record === undefined && absentSince > applied) return false
-  }
-  return hasSameRevisions(first, second)
-}
-
-/**
- * Whether each key has the same revision in both read sets. Unlike `isUnchanged`, does not detect a
- * key that was created and deleted between the reads.
- */
-export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
-  return [...first].every(([name, { record }]) => {
-    const now = second.get(name)
-    return now !== undefined && now.record?.revision === record?.revision
-  })
-}
-
 /** Turns an unknown outcome into a `timeout`, since a read cannot have changed anything. */
 export function asReadFailure(failed: Failure): Failure {
   return failed.outcome === 'unknown' ? failure('timeout', failed.message) : failed
-}
-
-/** Like a strong `readAll`, but first tries one request, whose reads need no validation. */
-export function* readTogether(
-  loop: TransactionRetries,
-  keys: readonly Uint8Array[]
-): Coroutine<ReadAllOutcome> {
-  const fits = fitsOneRequest(loop.context.map, keys)
-  const outcome = fits ? yield* loop.call({ kind: 'get-many', keys }) : undefined
-  if (outcome?.ok === false) return outcome
-  if (!outcome?.reads.length) return yield* readAll(loop, { keys, consistency: 'strong' })
-  const bytes = totalBytes(outcome.reads.flatMap(({ record }) => record?.value ?? []))
-  if (loop.options.mayHold?.(bytes) === false) return { ok: false, failure: CANNOT_HOLD }
-  const keysRead = outcome.reads.map((read, i) => ({
-    ...read,
-    key: keys[i] as Uint8Array,
-    isOfSnapshot: true
-  }))
-  return { ok: true, reads: toReadSet(keysRead) }
-}
-
-function fitsOneRequest(map: ClusterMap | undefined, keys: readonly Uint8Array[]): boolean {
-  if (map === undefined) return false
-  if (keys.length < 2 || keys.length > TRANSACTION_OPERATIONS_MAX) return false
-  const logs = keys.map((key) => logOfKey(map, key))
-  return logs.every((log) => log === logs[0]) && totalBytes(keys) <= MANY_KEY_BYTES_MAX
-}
-
-export function logOfKey(map: ClusterMap, key: Uint8Array): ReturnType<typeof logOf> | undefined {
-  const placement = placementOf(map, groupOf(key, map.settings.partitions))
-  return placement && logOf(placement)
-}
-
-/** Reads the keys concurrently. The first failure cancels the remaining reads. */
-export function* readAll(
-  loop: TransactionRetries,
-  { keys, consistency, isReread }: ReadQuery
-): Coroutine<ReadAllOutcome> {
-  if (loop.isPessimistic) yield* loop.lockForReading(keys)
-  const scale = Math.max(1, loop.leaderRoundTripMs / PESSIMISTIC_ROUND_MS)
-  const inFlightMax =
-    isReread || loop.isPessimistic ? REREADS_IN_FLIGHT_MAX * scale : READS_IN_FLIGHT_MAX
-  const keysRead: ReadKey[] = []
-  let completed = 0
-  let bytes = 0
-  const get = (key: Uint8Array) => loop.call({ kind: 'get', key, consistency, holder: loop.holder })
-  const failed = yield* inParallel(keys, inFlightMax, get, (outcome, index) => {
-    if (!outcome.ok) return outcome.failure
-    const { record, group, applied, absentSince } = outcome
-    const absence = absentSince === undefined ? {} : { absentSince }
-    keysRead[index] = { key: keys[index] as Uint8Array, record, group, applied, ...absence }
-    bytes += record?.value.length ?? 0
-    if (bytes > TRANSACTION_BYTES_MAX) return tooManyBytes(bytes)
-    const expectedBytes = Math.min((bytes / ++completed) * keys.length, TRANSACTION_BYTES_MAX)
-    return loop.options.mayHold?.(bytes, expectedBytes) === false ? CANNOT_HOLD : undefined
-  })
-  return failed ? { ok: false, failure: failed } : { ok: true, reads: toReadSet(keysRead) }
-}
-
-function tooManyBytes(bytes: number): Failure {
-  const limit = `the maximum for one read is ${TRANSACTION_BYTES_MAX}. Read fewer keys at a time`
-  return failure('too_large', `the values have at least ${bytes} bytes; ${limit}`)
 }

@@ -2,8 +2,8 @@ import { type Coroutine, inParallel, spawn } from '../../../base/platform/corout
 import { equalBytes } from '../../../base/protocol/bytes.ts'
 import type { AbortReason } from '../../../base/protocol/commands/result.ts'
 import {
+  type DigestRange,
   type KeyRevision,
-  type RangeCheck,
   rangeDigest
 } from '../../../base/protocol/commit/range-check.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
@@ -21,7 +21,7 @@ import { nameOfKey } from './transaction-steps.ts'
 type Verdict = Coroutine<AbortReason | undefined>
 
 /** `readAt` is an applied index at or before which the scan of the group began. */
-export type ScannedRange = RangeCheck & { readonly readAt?: number | undefined }
+export type ScannedRange = DigestRange & { readonly readAt?: number | undefined }
 
 interface Verification extends Pick<BaseContext, 'call' | 'clock'> {
   /** On the monotonic clock. */
@@ -36,10 +36,10 @@ interface Verification extends Pick<BaseContext, 'call' | 'clock'> {
 interface MergedChecks {
   readonly set: MergedSet
   readonly span: KeySpan
-  readonly checks: ReadonlyMap<GroupId, RangeCheck>
+  readonly checks: ReadonlyMap<GroupId, DigestRange>
 }
 
-type Task = RangeCheck | MergedChecks
+type Task = DigestRange | MergedChecks
 
 const KEYS_ONLY = { reverse: false, keysOnly: true, bytesMax: SCAN_BYTES_MAX } as const
 
@@ -50,26 +50,26 @@ const KEYS_ONLY = { reverse: false, keysOnly: true, bytesMax: SCAN_BYTES_MAX } a
  */
 export function verifyRanges(
   verification: Verification,
-  checks: readonly RangeCheck[],
+  checks: readonly DigestRange[],
   done: (why?: AbortReason) => void
 ): void {
   const tasks = tasksOf(verification, checks)
-  const defer = (check: RangeCheck): void => void tasks.push(check)
+  const defer = (check: DigestRange): void => void tasks.push(check)
   const verify = (task: Task): Verdict =>
     'set' in task ? verifyMerged(verification, task, defer) : verifyRange(verification, task)
   const verdict = inParallel(tasks, PAGES_IN_FLIGHT_MAX, verify, (why) => why)
   spawn(verdict, done)
 }
 
-function tasksOf({ mergeableGroups }: Verification, checks: readonly RangeCheck[]): Task[] {
+function tasksOf({ mergeableGroups }: Verification, checks: readonly DigestRange[]): Task[] {
   const alone = new Set(checks)
   const merged: MergedChecks[] = []
   for (const ofSpan of Map.groupBy(checks, nameOfSpan).values()) {
     const byGroup = new Map(ofSpan.map((check) => [check.group, check]))
-    const { start, end } = ofSpan[0] as RangeCheck
+    const { start, end } = ofSpan[0] as DigestRange
     for (const set of mergeableGroups?.({ groups: [...byGroup.keys()], consistency: 'strong' }) ??
       []) {
-      const own = set.groups.map(({ group }) => byGroup.get(group) as RangeCheck)
+      const own = set.groups.map(({ group }) => byGroup.get(group) as DigestRange)
       const count = own.reduce((sum, check) => sum + check.count, 0)
       if (count >= MERGED_LIMIT_MAX) continue
       merged.push({ set, span: { start, end }, checks: byGroup })
@@ -86,7 +86,7 @@ const nameOfSpan = ({ start, end }: KeySpan): string =>
 function* verifyMerged(
   verification: Verification,
   { set, span, checks }: MergedChecks,
-  defer: (check: RangeCheck) => void
+  defer: (check: DigestRange) => void
 ): Verdict {
   const asksForCreation = [...checks.values()].some(
     ({ noCreationAfter }) => noCreationAfter !== undefined
@@ -97,9 +97,9 @@ function* verifyMerged(
   const operation = { kind: 'merged-scan', ...set, scan, share, ...read } as const
   const outcome = yield* request(verification, operation, optionsOf(verification))
   if (!outcome.ok) return reasonOf(outcome)
-  for (const group of outcome.unserved) defer(checks.get(group) as RangeCheck)
+  for (const group of outcome.unserved) defer(checks.get(group) as DigestRange)
   for (const { group, page, applied } of pagesOfGroups(outcome)) {
-    const check = checks.get(group) as RangeCheck
+    const check = checks.get(group) as DigestRange
     if (page.next !== undefined) defer(check)
     else if (!matches(check, page.entries)) return 'moved'
     else if (applied > (check.noCreationAfter ?? Infinity)) return 'ended'
@@ -114,10 +114,10 @@ const optionsOf = ({ clock, deadline }: Verification): RequestOptions => ({
 const reasonOf = ({ failure }: CallOutcome & { readonly ok: false }): AbortReason =>
   failure.code === 'overloaded' ? 'overloaded' : 'ended'
 
-const matches = ({ count, digest }: RangeCheck, found: readonly KeyRevision[]): boolean =>
+const matches = ({ count, digest }: DigestRange, found: readonly KeyRevision[]): boolean =>
   found.length === count && equalBytes(rangeDigest(found), digest)
 
-function* verifyRange(verification: Verification, check: RangeCheck): Verdict {
+function* verifyRange(verification: Verification, check: DigestRange): Verdict {
   const { clock, deadline, holder } = verification
   const { group, end, count, noCreationAfter } = check
   const asksForCreation = noCreationAfter !== undefined

@@ -16,6 +16,7 @@ import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base
 import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
 import type { ObservedGroup } from '../../routing/calls/types.ts'
 import type { AccessMode, KeyModes } from '../order/key-table.ts'
+import type { Origin } from './log-reads.ts'
 
 /**
  * Steps run in order, and each sees the writes of the earlier ones. They have no `ifRevision`, and
@@ -87,9 +88,8 @@ export interface ReadKey {
   readonly record: ReadRecord | undefined
   readonly group: GroupId
   readonly applied: number
-  readonly absentSince?: number
-  /** Whether one request has read all keys of the read set at the same moment. */
-  readonly isOfSnapshot?: boolean
+  readonly absentSince?: number | undefined
+  readonly origin?: Origin | undefined
 }
 
 /**

@@ -32,14 +32,9 @@ import type {
 } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import { anchorToClaim } from './busy-keys.ts'
-import {
-  groupsOf,
-  hasSameRevisions,
-  readAll,
-  readTogether,
-  type ValidReads,
-  validateReads
-} from './consistent-get.ts'
+import { groupsOf, type ValidReads, validateReads } from './consistent-get.ts'
+import { hasSameRevisions } from './read-checks.ts'
+import { readAll } from './read-keys.ts'
 import {
   encodeStoredReads,
   type Rejection,
@@ -185,11 +180,7 @@ class TransactionRunner {
     // the converse instead; see `#decide`.
     if (!isFencedWrite) ending ??= yield* this.#checkLocks(held)
     if (ending !== undefined) return ending
-    // A commit checks the reads of a transaction that writes.
-    const all =
-      this.#writes.length === 0 && !this.#loop.isPessimistic
-        ? yield* readTogether(this.#loop, this.#keys)
-        : yield* readAll(this.#loop, { keys: this.#keys, consistency: 'strong' })
+    const all = yield* readAll(this.#loop, { keys: this.#keys, consistency: 'strong' })
     if (!all.ok) return this.#failed(all.failure)
     if (isFencedWrite) ending = yield* this.#checkLocks(held)
     return ending ?? (yield* this.#decide(all.reads, held))

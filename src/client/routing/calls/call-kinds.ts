@@ -1,5 +1,6 @@
 import { decodeSources, encodeSourcesQuery } from '../../../base/protocol/backup/query.ts'
 import { LOCK_ENTRY_ID, LOCK_NAME, LOCK_VIEW } from '../../../base/protocol/commands/lock.ts'
+import { LOG_READ } from '../../../base/protocol/commit/log-read.ts'
 import {
   PESSIMISTIC_LOCK_REQUEST,
   PESSIMISTIC_LOCK_STATUS
@@ -19,6 +20,7 @@ import {
   readGet,
   readGetMany,
   readLock,
+  readLogReply,
   readMergedScan,
   readMutation,
   readScan,
@@ -39,6 +41,11 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
     target: ({ keys }) => keys[0] ?? SYSTEM_GROUP,
     encode: ({ keys }) => KEYS.encode(keys),
     decode: readGetMany
+  },
+  'log-read': {
+    ...read('log-read'),
+    encode: LOG_READ.encode,
+    decode: readLogReply
   },
   // Scans use the longer delay even on followers. Under load, a page often takes longer than a get
   // may, and hedging would double the load.

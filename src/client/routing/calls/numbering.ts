@@ -38,7 +38,9 @@ export class Numbering {
   }
 
   begin(call: Call, route: GroupRoute): Ticket {
-    return this.#sessionFor(call).begin(call.plan?.map(({ group }) => group) ?? [route.group])
+    const { operation, plan } = call
+    const hasParts = plan && operation.kind === 'transact' && !operation.hasOneResult
+    return this.#sessionFor(call).begin(hasParts ? plan.map(({ group }) => group) : [route.group])
   }
 
   /**

@@ -11,11 +11,12 @@ import {
   type Result,
   STORED_RESULT
 } from '../../../base/protocol/commands/result.ts'
+import { LOG_REPLY } from '../../../base/protocol/commit/log-read.ts'
 import type { TransactionRef } from '../../../base/protocol/commit/transaction.ts'
 import { failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Reply } from '../../../base/protocol/links/request.ts'
-import { decodeReads } from '../../../base/protocol/reads/get-many.ts'
+import { decodeReads, type EncodedRead } from '../../../base/protocol/reads/get-many.ts'
 import { decodeMergedReply } from '../../../base/protocol/reads/merged-scan.ts'
 import {
   decodeRead,
@@ -120,11 +121,23 @@ export function readGetMany(
   { operation }: Call
 ): CallOutcome<'get-many'> {
   const { keys } = operation as CallOf<'get-many'>
-  const reads = decodeReads(body, keys.length).map(({ read, ...observed }) => ({
-    ...observed,
-    record: decodeRead(read).record
-  }))
+  const reads = decodeReads(body, keys.length).map(decodeKeyRead)
   return { ok: true, kind: 'get-many', group, applied, reads }
+}
+
+const decodeKeyRead = ({ group, applied, read }: EncodedRead) => ({
+  group,
+  applied,
+  record: decodeRead(read).record
+})
+
+export function readLogReply(
+  { applied, body }: Reply,
+  { group }: GroupRoute
+): CallOutcome<'log-read'> {
+  const reply = LOG_REPLY.decode(body)
+  const reads = reply.reads.map((read) => read && decodeKeyRead(read))
+  return { ok: true, kind: 'log-read', group, applied, ...reply, reads }
 }
 
 export function readScan(

@@ -1,11 +1,16 @@
 import type { AbortReason, KeyResult, Vote } from '../../../base/protocol/commands/result.ts'
-import type { Work, WorkCheck } from '../../../base/protocol/commit/transaction.ts'
+import {
+  isStampedRange,
+  type Work,
+  type WorkCheck
+} from '../../../base/protocol/commit/transaction.ts'
 import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
 import type { DataOperation } from '../../../base/protocol/keys/operation.ts'
 import {
   type RefusedIncrement,
   refusedIncrement
 } from '../../../base/protocol/keys/out-of-bounds.ts'
+import { groupsIn, hasPartition } from '../../../base/protocol/keys/partition-set.ts'
 import { partitionOf } from '../../../base/protocol/keys/partitioning.ts'
 
 /** The checks and writes of a transaction in one group. */
@@ -46,7 +51,8 @@ export function planOf(
     return part
   }
   for (const check of checks) {
-    partOf(check.type === 'range' ? check.group : groupOf(check.key, partitions)).checks.push(check)
+    if (check.type !== 'range') partOf(groupOf(check.key, partitions)).checks.push(check)
+    else if (!isStampedRange(check)) partOf(check.group).checks.push(check)
   }
   for (const [index, write] of writes.entries()) {
     const part = partOf(groupOf(write.key, partitions))
@@ -55,6 +61,11 @@ export function planOf(
   }
   const anchor = typeof at === 'object' ? groupOf(at, partitions) : at
   if (anchor !== undefined) partOf(anchor)
+  // A stamped range may be in any of its partitions, so it takes one that has a part anyway.
+  for (const check of checks.filter(isStampedRange)) {
+    const used = [...byGroup.keys()].find((group) => hasPartition(check.partitions, group))
+    partOf(used ?? (groupsIn(check.partitions)[0] as GroupId)).checks.push(check)
+  }
   return [...byGroup]
     .sort(([a], [b]) => Number(b === anchor) - Number(a === anchor) || a - b)
     .map(([group, part]) => ({ group, ...part }))
@@ -66,14 +77,15 @@ export function groupOf(key: Uint8Array, partitions: number): GroupId {
 
 /** The write results in transaction order; undefined if the votes do not match the plan. */
 export function resultsOf(plan: Plan, votes: readonly Vote[]): readonly KeyResult[] | undefined {
-  if (votes.length !== plan.length) return undefined
   const results: KeyResult[] = []
-  for (const [i, { group, writeIndexes }] of plan.entries()) {
-    const vote = votes[i]
-    if (vote?.group !== group || vote.results.length !== writeIndexes.length) return undefined
-    for (const [j, index] of writeIndexes.entries()) results[index] = vote.results[j] as KeyResult
+  let next = 0
+  for (const { group, writeIndexes } of plan) {
+    // A part without writes may have no vote.
+    const own = votes[next]?.group === group ? (votes[next++] as Vote).results : []
+    if (own.length !== writeIndexes.length) return undefined
+    for (const [j, index] of writeIndexes.entries()) results[index] = own[j] as KeyResult
   }
-  return results
+  return next === votes.length ? results : undefined
 }
 
 /** Throws Malformed if the reason names an increment that the plan does not have. */

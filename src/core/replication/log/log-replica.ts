@@ -20,6 +20,7 @@ import {
 } from '../../../base/protocol/timing.ts'
 import type { Raft } from '../../raft/raft.ts'
 import type { Entry, Index, Input, Message, Ready, ReplicaLinks, Term } from '../../raft/types.ts'
+import { RecentWrites } from '../../state/log/recent-writes.ts'
 import type { AppliedEntry, LogState } from '../../state/log-state.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
@@ -76,6 +77,8 @@ export interface LogDeps extends ReplicaDeps {
   readonly links: LinkTimes
   readonly tickMs: number
   readonly observer: ReplicaObserver | undefined
+  /** The memory for RecentWrites, for each partition of the node. */
+  readonly recentWriteBytes: number
   /** Queues a message for the end of this turn. */
   send(node: NodeId, group: LogId, message: Message): void
   /** Schedules `log.advance` for the end of this turn. */
@@ -146,6 +149,7 @@ export class LogReplica implements ReplicaLog {
   #lastLeaderTerm: Term = 0
   #hasSeenLeader = false
   #leaderChangeAt = Number.NEGATIVE_INFINITY
+  #splitRefusedAt = Number.NEGATIVE_INFINITY
   #damage: string | undefined
   #isStatePartial = false
   #isInstalling = false
@@ -354,7 +358,7 @@ export class LogReplica implements ReplicaLog {
   }
 
   #collect(proposer: Proposer, responder: Responder, write?: Write): Proposal {
-    this.#nextProposal ??= new Proposal()
+    this.#nextProposal ??= new Proposal(this.raft.currentTerm)
     const proposal = this.#nextProposal
     proposal.add(proposer, responder, write)
     if (proposal.bytes >= ENTRY_BYTES_MAX) this.#proposeCommands()
@@ -367,7 +371,29 @@ export class LogReplica implements ReplicaLog {
     const bytes = leaderCommand({ type: 'change-log', ...change })
     const responder = { respond: done, isExpired: () => false }
     const write = { bytes, command: decodeCommand(bytes), responder, submit: done }
-    this.add({ group: this.group, onResult: done }, responder, write)
+    const onResult = (): void => {
+      const isRefused = change.step === 'split' && this.states.rangeIntents.size > 0
+      this.#splitRefusedAt = isRefused ? this.#deps.clock.monotonic() : Number.NEGATIVE_INFINITY
+      done()
+    }
+    this.add({ group: this.group, onResult }, responder, write)
+  }
+
+  get awaitsSplit(): boolean {
+    return this.#deps.clock.monotonic() - this.#splitRefusedAt < REQUEST_HOLD_MS
+  }
+
+  get unapplied(): readonly Proposal[] {
+    return this.#nextProposal ? [...this.#proposals, this.#nextProposal] : this.#proposals
+  }
+
+  recentWrites(): RecentWrites {
+    const { states } = this
+    states.recentWrites ??= new RecentWrites(
+      states.stamp,
+      () => states.size * this.#deps.recentWriteBytes
+    )
+    return states.recentWrites
   }
 
   /** Ends a turn: submits the turn's proposal and handles every Ready. */
@@ -469,13 +495,14 @@ export class LogReplica implements ReplicaLog {
 
   #propose(proposal: Proposal): void {
     this.#checkLeadership()
-    if (this.#damage !== undefined) return proposal.respondAll((group) => this.#notLeader(group))
+    // Its commits were validated against the entries of its own term.
+    if (this.#damage !== undefined || proposal.term !== this.raft.currentTerm)
+      return proposal.respondAll((group) => this.#notLeader(group))
     const head = this.#deps.stamps.headAt(this.clock.now())
     const data = proposal.encode(head, this.states.layout !== undefined)
     const result = this.raft.propose(data)
     if (result.accepted) {
       proposal.index = result.index
-      proposal.term = result.term
       proposal.proposedAt = this.#deps.clock.monotonic()
       this.#proposals.push(proposal)
       this.#deps.counts.entryCommands.observe(proposal.size)
@@ -656,6 +683,7 @@ export class LogReplica implements ReplicaLog {
     const term = this.#leaderTerm
     if (term === this.#lastLeaderTerm) return
     this.#lastLeaderTerm = term
+    if (term === 0) this.states.recentWrites = undefined
     this.#abandonProposals()
     this.waits.releaseCommitWaiters(false)
     this.#deps.onLogLeadershipChanged(this)

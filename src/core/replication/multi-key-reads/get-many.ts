@@ -4,36 +4,39 @@ import { type EncodedRead, MANY_READ_BYTES_MAX } from '../../../base/protocol/re
 import { encodeRead } from '../../../base/protocol/reads/read.ts'
 import { readAtFollower } from '../follower-reads.ts'
 import { isObstacle } from '../partition/read-view.ts'
-import type { ReplicaLog } from '../replica.ts'
+import type { Replica, ReplicaLog } from '../replica.ts'
 
 /**
- * Reads keys at the applied index of a log that ReadIndex has shown to be current. Stops at a key
- * that is in another log, is lost or would have to wait, and when the values get too large.
+ * Reads keys at the applied index of a log that ReadIndex has shown to be current, until the values
+ * get too large. A key gets no read if it is in another log, is lost or would have to wait.
  *
- * A complete result has no half of a transaction: one that spans logs has left an intent on each
- * key that it has yet to write.
+ * The reads have no half of a transaction: one that spans logs has left an intent on each key that
+ * it has yet to write.
  */
 export function readAtOneIndex(
   log: ReplicaLog,
   keys: readonly Uint8Array[],
   { partitions, isFollower }: { readonly partitions: number; readonly isFollower: boolean }
-): readonly EncodedRead[] {
-  const reads: EncodedRead[] = []
-  if (!isFollower && !log.mayRead) return reads
+): readonly (EncodedRead | undefined)[] {
+  if (!isFollower && !log.mayRead) return keys.map(() => undefined)
   const now = isFollower ? log.clock.peek() : log.clock.now()
+  const reads: (EncodedRead | undefined)[] = []
   let bytes = 0
   for (const key of keys) {
-    const group = groupOfPartition(partitionOf(key, partitions))
-    const replica = log.get(group)
-    if (replica === undefined) break
-    const view = replica.tryRead()
-    if (view === undefined || bytes >= MANY_READ_BYTES_MAX) break
-    const record = isFollower ? readAtFollower(replica, view, key) : view.get(key)
-    if (record === 'leader' || isObstacle(record)) break
-    if (record?.expiresAt !== undefined && record.expiresAt <= now) break
-    const read = encodeRead(record, now)
-    bytes += read.length
-    reads.push({ group, applied: view.applied, read })
+    if (bytes >= MANY_READ_BYTES_MAX) break
+    const replica = log.get(groupOfPartition(partitionOf(key, partitions)))
+    const read = replica && readKey(replica, key, now, isFollower)
+    bytes += read?.read.length ?? 0
+    reads.push(read)
   }
   return reads
+}
+
+function readKey(replica: Replica, key: Uint8Array, now: number, isFollower: boolean) {
+  const view = replica.tryRead()
+  if (view === undefined) return undefined
+  const record = isFollower ? readAtFollower(replica, view, key) : view.get(key)
+  if (record === 'leader' || isObstacle(record)) return undefined
+  if (record?.expiresAt !== undefined && record.expiresAt <= now) return undefined
+  return { group: replica.group, applied: view.applied, read: encodeRead(record, now) }
 }

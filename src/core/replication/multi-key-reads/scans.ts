@@ -17,6 +17,7 @@ import {
   keyAfter,
   SCAN_PAGE,
   type ScanEntry,
+  type ScanPage,
   type ScanRequest
 } from '../../../base/protocol/reads/scan.ts'
 import {
@@ -147,17 +148,48 @@ export class Scans {
   answerMerged({ body, consistency }: Request, responder: Responder): void {
     const request = decodeOrReject(body, this.#decodeMerged, responder)
     if (request === undefined) return
-    const deps = {
-      nodeReplicas: this.#nodeReplicas,
-      cache: this.#cache,
-      read: (scan: Scan) => this.#admit(scan)
-    }
-    const merged = new MergedScan(deps, request, consistency, responder)
+    const merged = new MergedScan(this.#mergedDeps, request, consistency, responder)
     const { scan, folders } = request
     const maySkip = folders !== undefined && consistency === 'strong' && !scan.reverse
     merged.confirm(() => {
       if (maySkip) new FolderScan(merged, scan, folders).start()
       else merged.read(request, (page) => merged.reply(page))
+    })
+  }
+
+  get #mergedDeps() {
+    const read = (scan: Scan): void => this.#admit(scan)
+    return { nodeReplicas: this.#nodeReplicas, cache: this.#cache, read }
+  }
+
+  /**
+   * Reads one page of replicas that are confirmed, as a part of the request `whole`. `done` gets
+   * none if one of them would have to wait for long, or needs its leader.
+   */
+  readPage(
+    replicas: readonly Replica[],
+    query: Pick<MergedScanRequest, 'scan' | 'share'>,
+    whole: Responder,
+    done: (page: ScanPage | undefined) => void
+  ): void {
+    const responder = withoutLongWaits({
+      respond: ({ outcome, body }) => done(outcome === 'ok' ? SCAN_PAGE.decode(body) : undefined),
+      isExpired: (now) => whole.isExpired(now),
+      holder: whole.holder,
+      allowsFollower: whole.allowsFollower
+    })
+    const [replica] = replicas
+    if (replica !== undefined && replicas.length === 1) {
+      const onPage = ({ page }: ServedPage): void => done(page)
+      const request = query.scan
+      return this.#admit({ replica, request, consistency: 'strong', index: 0, responder, onPage })
+    }
+    const request = { ...query, groups: replicas.map(({ group }) => ({ group, applied: 0 })) }
+    const merged = new MergedScan(this.#mergedDeps, request, 'strong', responder)
+    merged.read(request, (page) => {
+      const { served, entries, next } = merged.limited(page)
+      const own = { entries: entries.map(({ entry }) => entry), next }
+      done(served.includes(undefined) ? undefined : own)
     })
   }
 

@@ -7,9 +7,11 @@ import {
   keepCommands
 } from '../../state/log/log-entry.ts'
 import { SKIPPED } from '../../state/one-entry-commit.ts'
+import { keyText } from '../../state/rows/row-keys.ts'
 import type { ApplyResult } from '../../state/state-machine.ts'
 import type { ReplyContent, Responder } from '../replies.ts'
 import type { Write } from './write.ts'
+import { writtenKeysOf } from './written-keys.ts'
 
 const NO_COMMAND = new Uint8Array(0)
 const TIME_COMMITTED: ApplyResult = { type: 'result', result: { type: 'done' } }
@@ -30,9 +32,9 @@ interface Item {
 export class Proposal {
   /** The size of the commands, plus that of the stored values which they copy into intents. */
   bytes = 0
-  /** `index`, `term` and `proposedAt` are set when Raft appends the entry. */
+  readonly term: Term
+  /** `index` and `proposedAt` are set when Raft appends the entry. */
   index: Index = 0
-  term: Term = 0
   proposedAt = 0
   /** Whether the entry is applied, or its callers have been told that it may never be. */
   isDone = false
@@ -41,6 +43,25 @@ export class Proposal {
   #items: Item[] = []
   /** The callers without a command, which only need the entry's time. They come last. */
   readonly #timeItems: Item[] = []
+  /** Those of the first `count` items. */
+  #written: { count: number; keys: Set<string> | undefined } | undefined
+
+  constructor(term: Term) {
+    this.term = term
+  }
+
+  /** The keys that the commands may change, by `keyText`. Undefined if they may change any. */
+  get writtenKeys(): ReadonlySet<string> | undefined {
+    this.#written ??= { count: 0, keys: new Set() }
+    const written = this.#written
+    for (; written.keys && written.count < this.#items.length; written.count++) {
+      const { write } = this.#items[written.count] as Item
+      const own = writtenKeysOf((write as Write).command.operation)
+      if (own === undefined) written.keys = undefined
+      else for (const { key } of own) written.keys.add(keyText(key))
+    }
+    return written.keys
+  }
 
   get size(): number {
     return this.#items.length
@@ -58,7 +79,9 @@ export class Proposal {
 
   /** Removes the commands of expired requests. Allowed only before the entry is appended. */
   dropExpired(now: number): void {
+    const { length } = this.#items
     this.#items = this.#items.filter(({ responder }) => !responder.isExpired(now))
+    if (this.#items.length < length) this.#written = undefined
   }
 
   encode(head: EntryHead, isShared: boolean): Uint8Array {
@@ -99,6 +122,7 @@ export class Proposal {
    */
   #release(): void {
     this.#items = []
+    this.#written = undefined
     this.#timeItems.length = 0
   }
 }

@@ -24,6 +24,7 @@ import { type Obstacle, obstacleOf } from '../partition/obstacles.ts'
 import type { Write } from '../partition/write.ts'
 import { commandReply, lookupResult, resultReply } from '../replies.ts'
 import type { WrittenReplica } from './leader-writes.ts'
+import { objectionToRanges, stampedRangesOf } from './validation.ts'
 
 // Proposes the commands of a round. Each part is checked by the leader of its own partition, as if
 // it were a command there. A round with several chains never waits for one of them: that chain
@@ -76,6 +77,7 @@ function vote(target: WrittenReplica, poll: Poll): void {
   const { write, operation } = poll
   const steps: Step[] = []
   const refusals = new Map<Member, AbortReason>()
+  const earlier: Part[] = []
   let hasPriority = false
   for (const { seq, members } of operation.chains) {
     for (const member of members) {
@@ -92,12 +94,33 @@ function vote(target: WrittenReplica, poll: Poll): void {
         if (refusal === undefined) steps.push(step)
         else refusals.set(member, refusal)
       }
+      const objection = refusals.get(member) ?? objectionTo(member, target, poll, earlier)
+      if (objection !== undefined) refusals.set(member, objection)
+      else earlier.push(...member.parts)
     }
   }
   const isRewritten = hasPriority || refusals.size > 0
   const checked = isRewritten ? rewritten(target, poll, refusals) : write
   const proposal = target.log.add(target.writes, write.responder, checked)
   for (const { replica, command } of steps) replica.writes.onProposed(command, proposal)
+}
+
+/** Checks the stamped ranges of a member, behind the `earlier` parts of the same command. */
+function objectionTo(
+  { parts }: Member,
+  { log }: WrittenReplica,
+  { write, operation }: Poll,
+  earlier: readonly Part[]
+): AbortReason | undefined {
+  const checks = stampedRangesOf(parts)
+  if (checks.length === 0) return undefined
+  if (operation.type === 'prepare-round') {
+    // Overlapping range intents could keep a split or a waiting write out for ever.
+    const isReserved = ({ intentWaits }: WrittenReplica) =>
+      intentWaits.count > 0 && intentWaits.rejectionOf({ checks, writes: NONE })
+    if (log.awaitsSplit || Iterator.from(log.replicas()).some(isReserved)) return 'blocked'
+  }
+  return objectionToRanges(log, checks, write.command.barrier, earlier)
 }
 
 /** The round with only `member`, under the id of that member's chain. */

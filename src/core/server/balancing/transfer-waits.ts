@@ -10,6 +10,7 @@ const HELD_KINDS: ReadonlySet<Request['kind']> = new Set([
   'mutate',
   'get',
   'get-many',
+  'log-read',
   'scan',
   'evaluate'
 ])

@@ -44,6 +44,7 @@ const PROBLEMS: Readonly<Record<SiteRole['state'], readonly string[]>> = {
 const CURRENT_READS: ReadonlySet<RequestKind> = new Set([
   'get',
   'get-many',
+  'log-read',
   'scan',
   'scans',
   'merged-scan',

@@ -10,6 +10,7 @@ import {
 } from '../../../base/protocol/commands/command.ts'
 import { keyOf, partsOf } from '../../../base/protocol/commands/operations.ts'
 import type { BatchedWrite } from '../../../base/protocol/commands/write-batch.ts'
+import { LOG_READ } from '../../../base/protocol/commit/log-read.ts'
 import { CODES } from '../../../base/protocol/errors.ts'
 import { partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { keyFields, withoutUserData } from '../../../base/protocol/keys/redaction.ts'
@@ -194,7 +195,7 @@ export class RequestLog {
     const { caller, request, result, startedAt, write } = record
     const { kind, trace, consistency } = request
     const { group } = write ?? request
-    const isStrong = (kind === 'get' || kind === 'get-many') && consistency === 'strong'
+    const isStrong = ['get', 'get-many', 'log-read'].includes(kind) && consistency === 'strong'
     const since = this.#nodeReplicas.counts.leaderSince.get(group)
     return {
       door: caller,
@@ -303,6 +304,7 @@ function keyOfRequest({ request, write }: FinishedRequest): Uint8Array | undefin
 function keysOfServed({ kind, body }: Request): readonly Uint8Array[] {
   if (kind === 'get') return [body]
   if (kind === 'get-many') return KEYS.decode(body)
+  if (kind === 'log-read') return LOG_READ.decode(body).keys
   if (kind !== 'mutate') return []
   const { operation } = decodeCommand(body)
   const written = partsOf(operation).flatMap(({ writes }) => writes.map(({ key }) => key))

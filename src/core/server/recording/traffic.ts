@@ -16,6 +16,7 @@ const FAILURE_STATUS_MIN = 429
 const READ_KINDS = [
   'get',
   'get-many',
+  'log-read',
   'get-session',
   'get-eventual',
   'scan',

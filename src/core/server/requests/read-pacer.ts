@@ -53,10 +53,11 @@ export class ReadPacer {
   }
 
   /** `reads` are those of the first keys. */
-  onReadMany(keys: readonly Uint8Array[], reads: readonly EncodedRead[]): void {
-    for (const [i, { read }] of reads.entries()) {
-      this.#allowance.spend(LOOKUP_BYTES + read.length)
-      if (read.length >= LARGE_BYTES_MIN) this.#largeKeys.add(keyText(keys[i] as Uint8Array))
+  onReadMany(keys: readonly Uint8Array[], reads: readonly (EncodedRead | undefined)[]): void {
+    for (const [i, one] of reads.entries()) {
+      const bytes = one?.read.length ?? 0
+      this.#allowance.spend(LOOKUP_BYTES + bytes)
+      if (bytes >= LARGE_BYTES_MIN) this.#largeKeys.add(keyText(keys[i] as Uint8Array))
     }
   }
 

@@ -5,6 +5,7 @@ import type {
   StoreChunks
 } from '../../../base/protocol/redis/operations.ts'
 import { type CommandContext, type Keys, NO_LATER_REVISIONS } from '../keys/keys.ts'
+import { CHUNK } from '../redis/chunks.ts'
 import { type Rejection, type Session, type Sessions, storedResult } from '../sessions/sessions.ts'
 import type { Transactions } from '../two-phase-commit/transactions.ts'
 import type { ChunkedWrite } from './chunked-write.ts'
@@ -48,7 +49,8 @@ function storeBatch(
 ): Result | Rejection {
   const { keys, sessions, separatesReplies } = tables
   const isSameState = context.index === batch.index + 1 && context.number === batch.counter + 1
-  if (!isSameState && !isCurrent(tables, batch, context.time)) return OUTDATED
+  if (isSameState ? meetsScan(tables, batch) : !isCurrent(tables, batch, context.time))
+    return OUTDATED
   const admitted: Session[] = []
   for (const answer of batch.answers) {
     const session = sessions.find(answer.session)
@@ -71,6 +73,13 @@ function storeBatch(
     sessions.storeResult(session, seq, { type: 'evaluated', replies: new Uint8Array(replies) })
   }
   return { type: 'written', revision: context.number, ...later }
+}
+
+/** Another partition may have stored a range intent for the whole log since the evaluation. */
+function meetsScan({ transactions }: BatchTables, batch: StoreBatch | StoreChunks): boolean {
+  if (!transactions.holdsAny) return false
+  const lists = batch.type === 'store-batch' ? [batch] : batch.chunks.values().map(CHUNK.decode)
+  return lists.some(({ writes }) => writes.some(({ key }) => transactions.isScanned(key)))
 }
 
 function isCurrent(

@@ -35,6 +35,7 @@ import {
 import type { SweepSections } from '../../../base/protocol/redis/databases.ts'
 import type { KeyRevision } from '../../../base/protocol/redis/operations.ts'
 import type { PagedFields } from '../../../base/protocol/redis/pages.ts'
+import type { RecentWrites } from '../log/recent-writes.ts'
 import { type FlushRecorder, RedisDatabases, type SavedDatabases } from '../redis/databases.ts'
 import { KeyCreations } from '../redis/key-creations.ts'
 import { type PageRecorder, Pages } from '../redis/pages.ts'
@@ -120,6 +121,7 @@ export class Keys {
   /** The number of stored keys, including expired and flushed ones that await their sweep. */
   count: number
   listener: ChangeListener | undefined
+  recentWrites: RecentWrites | undefined
   readonly expiries: ExpiryIndex
   readonly leases: LeaseIndex
   readonly pages: Pages
@@ -240,6 +242,7 @@ export class Keys {
     const placeholder = markAsPlaceholder(encodeRecord(rowKey, next))
     this.#write(rowKey, stored, placeholder)
     this.expiries.runs.onWrite(key)
+    this.recentWrites?.add(key)
     this.#table.onLost?.(rowKey, placeholder)
   }
 
@@ -427,6 +430,8 @@ export class Keys {
         flushed.has(changedKey(change), change.revision)
       this.#history.recordKey(change, previous, wasFlushed, isFlushed)
     }
+    // A transaction has a revision check for each scanned key that can expire.
+    if (!change.expired) this.recentWrites?.add(changedKey(change))
     this.listener?.(change, previous === undefined)
   }
 

@@ -21,8 +21,8 @@ export class KeyCreations {
    * key comes first.
    */
   readonly #byHash = new Map<number, Index>()
-  /** All creations after `#forgottenUpTo`, the oldest first. */
-  readonly #recent: { readonly text: string; readonly index: Index }[] = []
+  /** All creations after `#forgottenUpTo`, the oldest first. They are kept from the first query on. */
+  #recent: { readonly text: string; readonly index: Index }[] | undefined
   #recentBytes = 0
   #forgottenUpTo: Index
 
@@ -35,6 +35,10 @@ export class KeyCreations {
     const hash = hashOf(key)
     this.#byBucket[hash % BUCKETS] = index
     if (this.#byHash.has(hash)) this.#byHash.set(hash, index)
+    if (this.#recent === undefined) {
+      this.#forgottenUpTo = index
+      return
+    }
     this.#recent.push({ text: keyText(key), index })
     this.#recentBytes += key.length + CREATION_BYTES
     while (this.#recentBytes > RECENT_BYTES_MAX) {
@@ -48,6 +52,7 @@ export class KeyCreations {
   boundIn({ start, end }: KeySpan): Index {
     const [from, to] = [keyText(start), end && keyText(end)]
     if (to === `${from}\0`) return this.boundOf(start)
+    this.#recent ??= []
     const last = this.#recent.findLast(
       ({ text }) => text >= from && (to === undefined || text < to)
     )

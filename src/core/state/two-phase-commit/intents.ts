@@ -19,6 +19,7 @@ import {
 import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
 import { struct } from '../../../base/protocol/encoding/struct.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
+import type { GroupId } from '../../../base/protocol/ids.ts'
 import { encodeAttributes, readAttributes } from '../../../base/protocol/keys/attributes.ts'
 import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import {
@@ -68,6 +69,14 @@ interface Holders {
   readers: Set<PreparedPart> | undefined
 }
 
+/** One that `isOfLog` keeps writers out of all partitions of its log, and not only of its own. */
+export interface RangeIntent extends KeySpan {
+  readonly isOfLog: boolean
+}
+
+/** The parts of a log that have a range intent for all its partitions, each with its own partition. */
+export type LogRanges = Map<PreparedPart, GroupId>
+
 /** This group's part of a transaction, prepared and waiting for the commit or abort decision. */
 export interface PreparedPart {
   readonly ref: AnchoredTransaction
@@ -79,7 +88,7 @@ export interface PreparedPart {
   readonly vote: Vote
   readonly holds: readonly Hold[]
   /** The spans that the transaction scanned. No other transaction may write a key in them. */
-  readonly ranges?: readonly KeySpan[] | undefined
+  readonly ranges?: readonly RangeIntent[] | undefined
   /**
    * If the transaction is a chain of a round. Several members each list their writes, and `holds`
    * has only the last write of each key.
@@ -118,6 +127,8 @@ const PUT_EXPIRING = 3
 const LOCK = 4
 const INTERNAL = 5
 const RANGE = 6
+/** It needs cluster version 8. */
+const LOG_RANGE = 7
 /** Flags that are combined with PUT or PUT_EXPIRING. */
 const HAS_ATTRIBUTES = 0x80
 const HAS_LEASE = 0x40
@@ -133,11 +144,14 @@ export class PreparedParts {
   readonly #holders = new TransientMap<string, Holders>()
   readonly #withRanges = new Set<PreparedPart>()
   readonly #rows = new StoredRows<PreparedPart>(rowsOf)
+  readonly #group: GroupId
+  #ofLog: LogRanges = new Map()
   /** Undefined until it is needed after a change. */
   #oldestStamp: Stamp | undefined
 
   /** Throws Malformed if `rows` are inconsistent. */
-  constructor(rows: readonly Row[]) {
+  constructor(rows: readonly Row[], group: GroupId) {
+    this.#group = group
     for (const part of loadParts(rows)) {
       this.#index(part)
       this.#rows.markStored(part)
@@ -146,6 +160,27 @@ export class PreparedParts {
 
   get count(): number {
     return this.#parts.size
+  }
+
+  /** Whether nothing here or in another partition of the log can block a write. */
+  get isEmpty(): boolean {
+    return this.#parts.size + this.#ofLog.size === 0
+  }
+
+  joinLog(ranges: LogRanges): void {
+    this.#ofLog = ranges
+    for (const part of this.#withRanges) this.#share(part)
+  }
+
+  #share(part: PreparedPart): void {
+    if (part.ranges?.some(({ isOfLog }) => isOfLog)) this.#ofLog.set(part, this.#group)
+  }
+
+  /** A prepared transaction that has scanned `key` in all partitions of the log. */
+  scannerOf(key: Uint8Array): PreparedPart | undefined {
+    for (const part of this.#ofLog.keys())
+      if (part.ranges?.some((span) => span.isOfLog && isWithin(key, span))) return part
+    return undefined
   }
 
   /** Infinity without parts. */
@@ -202,7 +237,8 @@ export class PreparedParts {
         if (part.ranges?.some((span) => isWithin(key, span))) return part
       }
     }
-    if (this.#holders.size === 0) return undefined
+    const scanner = access === 'write' && this.#ofLog.size > 0 ? this.scannerOf(key) : undefined
+    if (scanner !== undefined || this.#holders.size === 0) return scanner
     const holders = this.#holders.get(keyText(key))
     if (holders === undefined) return undefined
     if (access === 'read' || holders.intent !== undefined) return holders.intent?.part
@@ -214,7 +250,7 @@ export class PreparedParts {
     { shared, exclusive, spans }: PessimisticLock,
     isDecided: (part: PreparedPart) => boolean
   ): PreparedPart | undefined {
-    if (this.#parts.size === 0) return undefined
+    if (this.isEmpty) return undefined
     const blockerOf = (key: Uint8Array, access: 'read' | 'write'): PreparedPart | undefined => {
       const part = this.blockerOf(key, access)
       return part && part === this.intentOn(key)?.part && isDecided(part) ? undefined : part
@@ -259,7 +295,7 @@ export class PreparedParts {
   remove(part: PreparedPart): void {
     assert(this.#parts.delete(part.ref), 'the transaction is not prepared')
     if (part.stamp === this.#oldestStamp) this.#oldestStamp = undefined
-    if (part.ranges?.length) this.#withRanges.delete(part)
+    if (this.#withRanges.delete(part)) this.#ofLog.delete(part)
     for (const hold of part.holds) this.#release(part, hold)
   }
 
@@ -275,6 +311,7 @@ export class PreparedParts {
     this.#parts.set(part)
     this.#oldestStamp &&= Math.min(this.#oldestStamp, part.stamp)
     if (part.ranges?.length) this.#withRanges.add(part)
+    this.#share(part)
     for (const hold of part.holds) {
       const name = holdText(hold)
       let holders = this.#holders.get(name)
@@ -309,14 +346,15 @@ function rowsOf(part: PreparedPart): readonly Row[] {
 /** Throws Malformed if a hold is missing, orphaned or in conflict with another. */
 export function loadParts(rows: readonly Row[]): readonly PreparedPart[] {
   const heads: { readonly id: TransactionId; readonly head: PartHead }[] = []
-  const held = new Map<string, (Hold | KeySpan)[]>()
+  const held = new Map<string, (Hold | RangeIntent)[]>()
   let count = 0
   for (const [key, value] of rows) {
     const { kind, index, ...id } = readTransactionKey(key)
     if (kind === TRANSACTION_ROW.part) heads.push({ id, head: decodePartHead(value) })
     else {
       const holds = held.get(transactionName(id)) ?? []
-      holds[index] = value[0] === RANGE ? decodeRange(value) : decodeHold(value)
+      const isRange = value[0] === RANGE || value[0] === LOG_RANGE
+      holds[index] = isRange ? decodeRange(value) : decodeHold(value)
       held.set(transactionName(id), holds)
       count++
     }
@@ -415,21 +453,21 @@ function encodeHold(hold: Hold): Uint8Array {
 }
 
 /** Layout: kind u8 · start · 0, or 1 and the end. It needs cluster version 2. */
-function encodeRange(span: KeySpan): Uint8Array {
-  const writer = new ByteWriter(64).u8(RANGE)
+function encodeRange(span: RangeIntent): Uint8Array {
+  const writer = new ByteWriter(64).u8(span.isOfLog ? LOG_RANGE : RANGE)
   KEY_SPAN.write(writer, span)
   return stateSlab.copy(writer.finish())
 }
 
-function decodeRange(bytes: Uint8Array): KeySpan {
+function decodeRange(bytes: Uint8Array): RangeIntent {
   const reader = new ByteReader(bytes.subarray(1))
   const span = KEY_SPAN.read(reader)
   reader.end()
-  return span
+  return { ...span, isOfLog: bytes[0] === LOG_RANGE }
 }
 
-function copySpan({ start, end }: KeySpan): KeySpan {
-  return { start: stateSlab.copy(start), end: end && stateSlab.copy(end) }
+function copySpan({ start, end, isOfLog }: RangeIntent): RangeIntent {
+  return { start: stateSlab.copy(start), end: end && stateSlab.copy(end), isOfLog }
 }
 
 function kindOf(hold: Hold): number {

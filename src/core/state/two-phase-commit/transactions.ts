@@ -8,6 +8,7 @@ import { roundOf } from '../../../base/protocol/commit/round.ts'
 import {
   type AnchoredTransaction,
   isRangeCheck,
+  isStampedRange,
   type KeyCheck,
   type LockCheck,
   type TransactionId,
@@ -17,6 +18,7 @@ import {
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { isSatisfied } from '../../../base/protocol/keys/checks.ts'
+import { groupsIn } from '../../../base/protocol/keys/partition-set.ts'
 import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import type { Hold, Writes } from '../keys/holds.ts'
@@ -41,6 +43,7 @@ import {
 import {
   type HeldKey,
   type Intent,
+  type LogRanges,
   type PreparedMember,
   type PreparedPart,
   PreparedParts
@@ -127,7 +130,7 @@ export class Transactions {
     this.#stamps = deps.stamps
     const { records, others } = TransactionRecords.split(rows)
     this.#records = new TransactionRecords(records)
-    this.#prepared = new PreparedParts(others)
+    this.#prepared = new PreparedParts(others, group)
     this.#idempotent = new IdempotentTransactions(deps.idempotencyKeys, this.#records.all())
     for (const { id } of this.#records.all()) this.#sessions.pin(id.session)
     for (const { ref, members } of this.#prepared.all())
@@ -146,7 +149,16 @@ export class Transactions {
 
   /** Whether there is any prepared transaction or logged lock that could block a write. */
   get holdsAny(): boolean {
-    return this.#prepared.count > 0 || this.#locks.hasLoggedLocks
+    return !this.#prepared.isEmpty || this.#locks.hasLoggedLocks
+  }
+
+  joinLog(ranges: LogRanges): void {
+    this.#prepared.joinLog(ranges)
+  }
+
+  /** Whether a range intent of the whole log blocks writes to `key`. */
+  isScanned(key: Uint8Array): boolean {
+    return this.#prepared.scannerOf(key) !== undefined
   }
 
   /** The lowest stamp of any prepared part, or Infinity. */
@@ -208,7 +220,7 @@ export class Transactions {
 
   /** The prepared transaction that blocks this work. Pessimistic locks are checked separately. */
   blockerOfWork({ checks, writes }: Work): AnchoredTransaction | undefined {
-    if (this.#prepared.count === 0) return undefined
+    if (this.#prepared.isEmpty) return undefined
     const writer = this.#prepared.writerIn(checks.filter(isRangeCheck))
     if (writer !== undefined) return writer.ref
     const keyChecks = checks.filter(isKeyCheck)
@@ -298,7 +310,10 @@ export class Transactions {
     context: CommandPosition
   ): Vote {
     const vote = this.#vote(evaluation, context)
-    const ranges = checks.filter(isRangeCheck)
+    const ranges = checks.filter(isRangeCheck).map((range) => {
+      const isOfLog = isStampedRange(range) && groupsIn(range.partitions).length > 1
+      return { start: range.start, end: range.end, isOfLog }
+    })
     const stamp = this.#stamps.applied
     const { holds, expiryTime, members } = evaluation
     this.#prepared.add({ ref, time: context.time, stamp, expiryTime, vote, holds, ranges, members })

@@ -111,7 +111,7 @@ function divided(command: Command, result: Result): readonly Share[] | undefined
     return { session, seq, ackedUpTo: 0, knownApplied: 0, barrier, operation: step }
   }
   const transacted = (of: (step: Operation) => Command, part: Part, vote: Vote): Share[] => {
-    const own = of({ type: 'transact', parts: [part] })
+    const own = of({ type: 'transact', parts: [part], hasOneResult: true })
     const isEmpty = part.checks.length + part.writes.length === 0
     return isEmpty ? [] : [[part.group, own, { type: 'transacted', votes: [vote] }]]
   }

@@ -405,7 +405,7 @@ export class TransactionInvariants {
       this.#checkFree(parts, txn.name, all[i] as Part)
       if (i === 0) continue
       parts.end(txn.name)
-      checkOutcomeStored({ ...step, replica }, txn)
+      if (!operation.hasOneResult) checkOutcomeStored({ ...step, replica }, txn)
     }
     this.#applyParts(txn, all)
     for (const { group } of operation.parts) this.#expire(this.#partsOf(group))

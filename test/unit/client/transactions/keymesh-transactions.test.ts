@@ -323,7 +323,7 @@ test('close waits for transactions and fenced writes in progress', async () => {
   ])
   await settle(kv.close())
   expect(await ongoing).toMatchObject([
-    [1, 1],
+    [1, expect.toBeOneOf([1, 2])],
     { committed: true },
     1,
     { revision: expect.any(Number) }

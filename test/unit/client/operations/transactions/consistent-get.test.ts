@@ -64,7 +64,7 @@ test('a snapshot is consistent when a key is created and deleted meanwhile', () 
   expect(textsOf(pending)).toEqual(['new', undefined])
 })
 
-test('a key created and deleted between two rounds causes a third round', () => {
+test('a key created and deleted between two rounds causes another attempt', () => {
   const store = new ModelStore('made and deleted')
   let reads = 0
   store.onEffect = () => {
@@ -75,7 +75,7 @@ test('a key created and deleted between two rounds causes a third round', () => 
   const pending = read(store, ['a', 'b'])
   store.run(100)
   expect(textsOf(pending)).toEqual([undefined, undefined])
-  expect(store.operations).toHaveLength(6)
+  expect(store.operations).toHaveLength(8)
 })
 
 test('without absentSince, a transaction validates absent keys', () => {
@@ -95,7 +95,7 @@ test('changing keys are validated by a transaction, or end in contention', () =>
   let writes = 0
   store.onEffect = ({ kind }) => {
     const value = `${++writes}`
-    const isChanging = kind === 'get' && store.operations.length < 20
+    const isChanging = kind === 'get' && store.transactions.length === 0
     if (isChanging) store.write(put('a', value), put('b', value))
   }
   const pending = read(store, ['a', 'b'])

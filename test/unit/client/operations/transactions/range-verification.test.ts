@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import {
-  type RangeCheck,
+  type DigestRange,
   rangeDigest
 } from '../../../../../src/base/protocol/commit/range-check.ts'
 import type { ScanEntry } from '../../../../../src/base/protocol/reads/scan.ts'
@@ -15,7 +15,7 @@ const GROUPS = [1, 2, 3, 4]
 const PHANTOM: ScanEntry = { key: utf8('m'), value: utf8(''), revision: 7 }
 const PHANTOM_GROUP = groupOf(PHANTOM.key, GROUPS.length)
 const EMPTY = { start: utf8('a'), end: utf8('z'), count: 0, digest: rangeDigest([]) }
-const CHECKS = GROUPS.map((group): RangeCheck => ({ type: 'range', group, ...EMPTY }))
+const CHECKS = GROUPS.map((group): DigestRange => ({ type: 'range', group, ...EMPTY }))
 
 interface Merged {
   readonly next?: Uint8Array

@@ -47,7 +47,8 @@ test('votes map to results in write order; mismatched votes are detected', async
     }))
     const results = written.map((value) => ({ type: 'counted', value, revision: 1 }))
     expect(resultsOf(plan, votes)).toEqual(results)
-    expect(resultsOf(plan, votes.slice(1))).toBeUndefined()
+    // Only a part without writes may lack its vote.
+    expect(resultsOf(plan, votes.slice(1))).toEqual(plan[0]?.writes.length ? undefined : results)
     expect(
       resultsOf(
         plan,

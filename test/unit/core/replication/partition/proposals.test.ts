@@ -45,7 +45,7 @@ const commandsOf = (proposal: Proposal): number[][] =>
   ).commands.map((bytes) => [...bytes])
 
 test('results reach the right callers after an expired request is dropped', () => {
-  const [partition, proposal] = [new Partition(), new Proposal()]
+  const [partition, proposal] = [new Partition(), new Proposal(1)]
   const [blocked, last] = [responder(), responder()]
   proposal.add(partition, responder(10), writeOf(1, responder(10)))
   proposal.add(partition, blocked, writeOf(2, blocked))
@@ -60,7 +60,7 @@ test('results reach the right callers after an expired request is dropped', () =
 })
 
 test('a caller that only needs the time gets a result but adds no command', () => {
-  const [partition, proposal] = [new Partition(), new Proposal()]
+  const [partition, proposal] = [new Partition(), new Proposal(1)]
   const [read, write] = [responder(), responder()]
   proposal.add(partition, read)
   expect([proposal.isEmpty, commandsOf(proposal)]).toEqual([false, []])

@@ -8,6 +8,7 @@ import type { TransactionStatus } from '../../../../../src/core/replication/part
 import type { ReplyContent, Responder } from '../../../../../src/core/replication/replies.ts'
 import { IntentWaits } from '../../../../../src/core/replication/two-phase-commit/intent-waits.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
+import { LogState } from '../../../../../src/core/state/log-state.ts'
 import { loadSavedState, NO_ROWS } from '../../../../../src/core/state/saved-state/meta.ts'
 import { StateMachine } from '../../../../../src/core/state/state-machine.ts'
 import { MapTable, SESSION } from '../../../../support/state/fixture.ts'
@@ -36,7 +37,7 @@ class Fixture {
     state: this.state,
     held: this.held,
     clock: { peek: () => 0 },
-    log: { proposeDeferred() {} }
+    log: { states: new LogState(this.state), proposeDeferred() {}, get: () => undefined }
   }
   readonly intentWaits = new IntentWaits(
     this.replica,

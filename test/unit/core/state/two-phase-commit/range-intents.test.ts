@@ -64,7 +64,7 @@ test('the checks of a scan keep its keys from expiring until the decision', asyn
   await scan.entries({ read, onAdvance: () => {} }, (entry) => entry).next()
   const isVisibleLater = () =>
     fixture.machine.transactions.read(lease.key, Number.MAX_SAFE_INTEGER) !== undefined
-  fixture.run(2, prepare({ checks: scan.checks(), writes: [] }))
+  fixture.run(2, prepare({ checks: scan.digestChecks(), writes: [] }))
   expect(isVisibleLater()).toBe(true)
   fixture.run(2, resolve(true))
   expect(isVisibleLater()).toBe(false)

@@ -1,0 +1,113 @@
+import { type Coroutine, spawn, suspend } from '../../../base/platform/coroutine.ts'
+import {
+  LOG_SCANS_MAX,
+  type LogRead,
+  type LogScan
+} from '../../../base/protocol/commit/log-read.ts'
+import type { WorkCheck } from '../../../base/protocol/commit/transaction.ts'
+import type { OrFailure } from '../../../base/protocol/errors.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
+import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
+import type { PartitionSet } from '../../../base/protocol/keys/partition-set.ts'
+import { TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
+import { MANY_KEY_BYTES_MAX, totalBytes } from '../../../base/protocol/reads/get-many.ts'
+import type { CallOf, CallOutcome, CallResults } from '../../routing/calls/types.ts'
+import type { BaseContext } from '../base-context.ts'
+
+/** The state of a log that a read shows. */
+export interface Origin {
+  readonly partitions: PartitionSet
+  readonly stamp: Stamp
+  /** Otherwise the read may show a later state. */
+  readonly isExact: boolean
+}
+
+/** Where the results of one caller begin in a shared reply. */
+export type LogPart = OrFailure<{
+  readonly reply: CallResults['log-read']
+  readonly firstKey: number
+  readonly firstScan: number
+}>
+
+interface Batch {
+  readonly group: GroupId
+  readonly keys: Uint8Array[]
+  readonly scans: LogScan[]
+  keyBytes: number
+  readonly callers: ((outcome: CallOutcome<'log-read'>) => void)[]
+}
+
+interface Reader {
+  readonly context: Pick<BaseContext, 'timers'>
+  readonly holder: number | undefined
+  call(operation: CallOf<'log-read'>): Coroutine<CallOutcome<'log-read'>>
+}
+
+const NONE: readonly never[] = []
+
+/** Sends the keys and scans that a transaction asks of a log in one turn as one request. */
+export class LogReads {
+  readonly #reader: Reader
+  readonly #open = new Map<LogId, Batch>()
+
+  constructor(reader: Reader) {
+    this.#reader = reader
+  }
+
+  /** `group` is a partition of `log`. The keys and scans must fit one request by themselves. */
+  read(log: LogId, group: GroupId, { keys = NONE, scans = NONE }: Partial<LogRead>) {
+    const keyBytes = totalBytes(keys)
+    let batch = this.#open.get(log)
+    const fits =
+      batch !== undefined &&
+      batch.keys.length + keys.length <= TRANSACTION_OPERATIONS_MAX &&
+      batch.keyBytes + keyBytes <= MANY_KEY_BYTES_MAX &&
+      batch.scans.length + scans.length <= LOG_SCANS_MAX
+    if (batch === undefined || !fits) batch = this.#begin(log, group)
+    const { callers } = batch
+    const [firstKey, firstScan] = [batch.keys.length, batch.scans.length]
+    batch.keys.push(...keys)
+    batch.scans.push(...scans)
+    batch.keyBytes += keyBytes
+    return suspend<LogPart>((done) => {
+      callers.push((reply) => done(reply.ok ? { ok: true, reply, firstKey, firstScan } : reply))
+    })
+  }
+
+  check(group: GroupId, checks: readonly WorkCheck[]) {
+    const { holder } = this.#reader
+    return this.#reader.call({ kind: 'log-read', group, keys: NONE, scans: NONE, checks, holder })
+  }
+
+  #begin(log: LogId, group: GroupId): Batch {
+    const batch: Batch = { group, keys: [], scans: [], keyBytes: 0, callers: [] }
+    this.#open.set(log, batch)
+    this.#reader.context.timers.soon(() => {
+      this.#open.delete(log)
+      const { keys, scans, callers } = batch
+      const { holder } = this.#reader
+      const call = this.#reader.call({ kind: 'log-read', group, keys, scans, checks: NONE, holder })
+      spawn(call, (outcome) => {
+        for (const done of callers) done(outcome)
+      })
+    })
+    return batch
+  }
+}
+
+/** Divides the items into as few parts as fit one request each. */
+export function inRequests<T>(items: readonly T[], bytesOf: (item: T) => number): T[][] {
+  const parts: T[][] = []
+  let bytes = Number.POSITIVE_INFINITY
+  for (const item of items) {
+    bytes += bytesOf(item)
+    const last = parts.at(-1)
+    if (last && last.length < TRANSACTION_OPERATIONS_MAX && bytes <= MANY_KEY_BYTES_MAX)
+      last.push(item)
+    else {
+      parts.push([item])
+      bytes = bytesOf(item)
+    }
+  }
+  return parts
+}

@@ -1,0 +1,283 @@
+import { describe, expect, test } from 'vitest'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { sectionOf } from '../../../src/base/protocol/redis/databases.ts'
+import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
+import { keyIn, PARTITIONS, type Program, runProgram } from '../../support/simulation/program.ts'
+import { configure } from '../changes/fixture.ts'
+import { logsOn } from '../logs/fixture.ts'
+
+// Goal: a leader that validates reads from its memory lets no stale read commit, and a transaction
+// that is older than that memory still commits. Method: others act between reads and commit.
+
+const LONG = { timeout: 600_000 }
+const SMALL_MEMORY = { recentWriteBytesMax: 20_000 }
+
+async function countIn(tx: Pick<Tx, 'scan'>, prefix: string): Promise<number> {
+  let count = 0
+  for await (const _ of tx.scan({ prefix })) count++
+  return count
+}
+
+/** The calls that the client makes from now on. */
+function record(kv: KeyMesh): CallOperation[] {
+  const { context } = internalsOf(kv, '')
+  const { call } = context
+  const calls: CallOperation[] = []
+  const observed: typeof call = (operation, options, done) => {
+    calls.push(operation)
+    return call(operation, options, done)
+  }
+  Object.assign(context, { call: observed })
+  return calls
+}
+
+const leadersOf = ({ cluster }: Program) =>
+  cluster.nodes.flatMap(logsOn).filter(({ isLeader }) => isLeader)
+
+const statesOf = (program: Program) =>
+  leadersOf(program)
+    .flatMap(({ states }) => states.partitions)
+    .sort((a, b) => a.group - b.group)
+
+async function setLogs(program: Program, logs: number): Promise<void> {
+  await configure(program, { logs })
+  while (program.cluster.nodes.some((node) => logsOn(node).length !== logs))
+    await program.runtime.sleep(50)
+}
+
+const DISTURBANCES: Record<string, (program: Program, logs: number) => Promise<unknown>> = {
+  nothing: () => Promise.resolve(),
+  'more writes than a leader remembers': ({ clients: [, writer] }) =>
+    writer.batch(Array.from({ length: 1_000 }, (_, i) => ({ put: `z${i}`, value: 1 }))),
+  'an election': async (program) => {
+    for (const log of leadersOf(program)) log.stepDown()
+    await program.runtime.sleep(3_000)
+  },
+  'a restart of all nodes': async ({ cluster, runtime }) => {
+    await runtime.sleep(3_000)
+    for (const node of cluster.nodes) node.kill(false)
+    for (const node of cluster.nodes) node.boot()
+    while (!cluster.isHealthy) await runtime.sleep(100)
+  },
+  'a split or merge': (program, logs) => setLogs(program, logs === 1 ? 2 : 1)
+}
+
+describe.each([1, 2])('with %i logs', (logs) => {
+  const options = { logs, changesLogs: true, limits: SMALL_MEMORY }
+
+  test.each(Object.keys(DISTURBANCES))('only a phantom repeats a scan after %s', async (name) => {
+    await runProgram('phantom', options, async (program) => {
+      const [kv, writer] = program.clients
+      const seen: number[] = []
+      await kv.transaction(async (tx) => {
+        seen.push(await countIn(tx, 'p/'))
+        if (tx.attempt === 1) await writer.put(keyIn(3, 'p/'), 1)
+        await DISTURBANCES[name]?.(program, tx.attempt === 1 ? logs : 3 - logs)
+        tx.put(keyIn(0, 'count'), seen.at(-1))
+      }, LONG)
+      expect(seen).toEqual([0, 1])
+    })
+  })
+
+  test('a phantom that follows a split is found in the new log', async () => {
+    await runProgram('after a split', options, async (program) => {
+      const [kv, writer] = program.clients
+      for (let partition = 0; partition < PARTITIONS; partition++) {
+        await setLogs(program, logs)
+        const attempts = await kv.transaction(async (tx) => {
+          tx.put(keyIn(0, 'count'), await countIn(tx, `${partition}/`))
+          if (tx.attempt > 1) return tx.attempt
+          await setLogs(program, PARTITIONS)
+          await writer.put(keyIn(partition, `${partition}/`), 1)
+          return tx.attempt
+        }, LONG)
+        expect(attempts).toBeGreaterThan(1)
+      }
+    })
+  })
+
+  test('of transactions that arrive together, only one finds the range empty', async () => {
+    await runProgram('together', { ...options, clients: 4 }, async ({ clients }) => {
+      for (const prefix of ['a/', 'b/', '{c}', 'd/']) {
+        const take = (kv: KeyMesh, i: number) =>
+          kv.transaction(async (tx) => {
+            if ((await countIn(tx, prefix)) === 0) tx.put(`${prefix}${i}`, 1)
+          })
+        await Promise.all(clients.map(take))
+        expect(await countIn(clients[0], prefix)).toBe(1)
+      }
+    })
+  })
+
+  test('of transactions that arrive together, only one finds all keys absent', async () => {
+    await runProgram('skew', { ...options, clients: 4 }, async ({ clients }) => {
+      for (const name of ['a', 'b', 'c']) {
+        const keys = clients.map((_, i) => keyIn(logs === 1 ? i : 0, `${name}${i}-`))
+        const take = (kv: KeyMesh, i: number) =>
+          kv.transaction(async (tx) => {
+            if (!(await tx.getMany(keys)).includes(1)) tx.put(keys[i] as string, 1)
+          })
+        await Promise.all(clients.map(take))
+        expect((await clients[0].getMany(keys)).filter(Boolean)).toEqual([1])
+      }
+    })
+  })
+
+  test.each(['get', 'scan'])('a key that expires after a %s repeats the callback', async (how) => {
+    await runProgram('expiry', options, async ({ clients: [kv], runtime }) => {
+      await kv.put('p/k', 1, { ttl: 300 })
+      const seen: number[] = []
+      await kv.transaction(async (tx) => {
+        seen.push(how === 'get' ? ((await tx.get<number>('p/k')) ?? 0) : await countIn(tx, 'p/'))
+        await runtime.sleep(310)
+        tx.put('p', 1)
+      })
+      expect(seen).toEqual([1, 0])
+    })
+  })
+
+  test('the keys and scans of one turn take one request for each log', async () => {
+    await runProgram('requests', options, async ({ clients: [kv] }) => {
+      await kv.batch(['a/1', 'a/2', '{b}1', 'c'].map((put) => ({ put, value: 1 })))
+      const calls = record(kv)
+      const found = await kv.transaction(async (tx) => {
+        const reads = [countIn(tx, 'a/'), countIn(tx, '{b}'), tx.get('c'), tx.getMany(['d', 'e'])]
+        tx.put('f', 1)
+        return (await Promise.all(reads)).flat()
+      })
+      expect(found).toEqual([2, 1, 1, undefined, undefined])
+      const kinds = calls.map(({ kind }) => kind).filter((kind) => kind !== 'get')
+      expect(kinds).toEqual([...Array(logs).fill('log-read'), 'transact'])
+    })
+  })
+
+  test('a transaction is not outdated by the RESOLVE of its predecessor', async () => {
+    await runProgram('sequence', options, async ({ clients: [kv] }) => {
+      for (let i = 0; i < 20; i++) {
+        const seen = await kv.transaction(async (tx) => {
+          const count = await countIn(tx, 'p/')
+          for (const partition of [0, 3]) tx.put(keyIn(partition, `p/${i}-`), 1)
+          return [count, tx.attempt]
+        })
+        expect(seen).toEqual([2 * i, 1])
+      }
+    })
+  })
+})
+
+test('after a merge, a phantom is found in every partition', async () => {
+  await runProgram('after a merge', { logs: 2, changesLogs: true }, async (program) => {
+    const [kv, writer] = program.clients
+    await kv.transaction((tx) => countIn(tx, 'p/'))
+    await setLogs(program, 1)
+    for (let partition = 0; partition < PARTITIONS; partition++) {
+      const attempts = await kv.transaction(async (tx) => {
+        tx.put('count', await countIn(tx, 'p/'))
+        if (tx.attempt === 1) await writer.put(keyIn(partition, 'p/'), 1)
+        return tx.attempt
+      })
+      expect(attempts).toBe(2)
+    }
+  })
+})
+
+test('the flush of a Redis database repeats a scan of its keys', async () => {
+  await runProgram('flush', { logs: 1 }, async ({ clients: [kv, writer], cluster }) => {
+    await writer.put(keyIn(0, 'redis:0:'), 1)
+    const operation = { type: 'flush-sections', sections: [sectionOf(0, 'spread')] } as const
+    const flush = { kind: 'mutate', group: 1, operation } as const
+    const node = cluster.nodes[0]?.server?.localClient ?? expect.unreachable()
+    const seen: number[] = []
+    await kv.transaction(async (tx) => {
+      seen.push(await countIn(tx, 'redis:0:'))
+      if (tx.attempt === 1)
+        await new Promise((resolve) => node.call(flush, { timeoutMs: 5_000 }, resolve))
+      tx.put('count', 1)
+    })
+    expect(seen).toEqual([1, 0])
+  })
+})
+
+test.each(['key', 'absent key', 'range'])('a read-only callback checks an earlier %s', (what) =>
+  runProgram('read-only', { logs: 1 }, async ({ clients: [kv, writer] }) => {
+    await writer.put(what === 'key' ? 'a' : 'c', 1)
+    const attempts = await kv.transaction(async (tx) => {
+      await (what === 'range' ? countIn(tx, 'a') : tx.get('a'))
+      if (tx.attempt === 1) await writer.batch(['a', 'b'].map((put) => ({ put, value: 2 })))
+      await tx.get('b')
+      if (tx.attempt === 1 && what !== 'key') await writer.delete('a')
+      return tx.attempt
+    })
+    expect(attempts).toBe(2)
+  })
+)
+
+test('within a log, only the written partitions apply a commit, and one stores it', async () => {
+  await runProgram('entry', { logs: 1 }, async (program) => {
+    const [kv, writer] = program.clients
+    const keys = Array.from({ length: PARTITIONS }, (_, i) => keyIn(i, 'k'))
+    await writer.batch(keys.map((put) => ({ put, value: 1 })))
+    const figures = () => statesOf(program).map((it) => [it.applied.index, it.sessions.count])
+    const before = figures()
+    await kv.transaction(async (tx) => {
+      await Promise.all([tx.getMany(keys), countIn(tx, 'k')])
+      for (const key of keys.slice(0, 2)) tx.put(key, 2)
+    })
+    const gains = figures().map((now, i) => now.map((n, j) => n - (before[i]?.[j] ?? 0)))
+    expect(gains).toEqual([
+      [1, 1],
+      [1, 0],
+      [0, 0],
+      [0, 0]
+    ])
+  })
+})
+
+describe('a range intent of a log', () => {
+  /** Runs `meanwhile` while a log has the intent of a transaction that cannot be decided yet. */
+  async function whileHeld(
+    meanwhile: (program: Program, log: ReturnType<typeof leadersOf>[number]) => unknown
+  ): Promise<void> {
+    await runProgram('intent', { logs: 2, changesLogs: true }, async (program) => {
+      const { clients, cluster, runtime } = program
+      for (const { disk } of cluster.nodes) disk.syncDelayMs = 200
+      const committed = clients[0].transaction(async (tx) =>
+        tx.put('count', await countIn(tx, 'p/'))
+      )
+      const holder = () => leadersOf(program).find(({ states }) => states.rangeIntents.size > 0)
+      while (holder() === undefined) await runtime.sleep(1)
+      await Promise.all([committed, meanwhile(program, holder() ?? expect.unreachable())])
+    })
+  }
+
+  const otherGroupIn = ({ states }: ReturnType<typeof leadersOf>[number]): number =>
+    states.groups.find((group) => !states.rangeIntents.values().some((one) => one === group)) ?? 0
+
+  test('is stored once, and keeps writers out of the other partitions', async () => {
+    await whileHeld(async ({ clients: [, writer] }, log) => {
+      expect(log.states.partitions.map((it) => it.transactions.counts.parts).sort()).toEqual([0, 1])
+      await writer.put(keyIn(otherGroupIn(log) - 1, 'p/'), 1)
+      expect(log.states.rangeIntents.size).toBe(0)
+    })
+  })
+
+  test('lets writes outside its range pass', async () => {
+    await whileHeld((_, log) => {
+      const { transactions } = log.states.get(otherGroupIn(log)) ?? expect.unreachable()
+      const blockers = ['p', 'p/', 'p0'].map((key) => transactions.blockerOf(utf8(key)))
+      expect(blockers.map(Boolean)).toEqual([false, true, false])
+    })
+  })
+
+  test('delays a split, which then keeps new ones out', async () => {
+    await whileHeld(async (_, log) => {
+      const { members } = log.raft.configuration
+      const logs = [{ partitions: log.states.groups.slice(1), members }]
+      const split = { step: 'split', epoch: log.states.epoch + 1, logs } as const
+      await new Promise<void>((resolve) => log.proposeChange(split, resolve))
+      expect([log.states.size, log.awaitsSplit]).toEqual([2, true])
+    })
+  })
+})
