@@ -223,7 +223,8 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async get<T extends V = V>(key: Key, options?: GetOptions): Promise<T | undefined> {
     const decoder = this.#namespace.decoderFor(key)
-    return decoder.entry<T>(await this.#read(key, options))?.value
+    const record = await this.#read(key, options)
+    return record && decoder.value<T>(record)
   }
 
   async getEntry<T extends V = V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined> {

@@ -50,7 +50,7 @@ export class Namespace<V> {
 
   /** Copies the key, because the caller may modify it later. */
   decoderFor(key: Key): EntryDecoder<V> {
-    if (typeof key === 'string') return new EntryDecoder(this.codec, key, keyPart(key))
+    if (typeof key === 'string') return new EntryDecoder(this.codec, key)
     // Copy with the constructor, because `Buffer.slice` returns a view.
     const keyBytes = new Uint8Array(keyPart(key))
     return new EntryDecoder(this.codec, losslessText(keyBytes), keyBytes)
@@ -79,9 +79,10 @@ export class Namespace<V> {
 class EntryDecoder<V> {
   readonly #codec: Codec<V>
   readonly #text: string
-  readonly #bytes: Uint8Array
+  /** Undefined for a key that was given as text, because most reads need only the value. */
+  readonly #bytes: Uint8Array | undefined
 
-  constructor(codec: Codec<V>, text: string, bytes: Uint8Array) {
+  constructor(codec: Codec<V>, text: string, bytes?: Uint8Array) {
     this.#codec = codec
     this.#text = text
     this.#bytes = bytes
@@ -91,8 +92,8 @@ class EntryDecoder<V> {
   entry<T extends V>(record: ReadRecord | undefined): Entry<T> | undefined {
     if (record === undefined) return undefined
     const { revision, expiresInMs } = record
-    const value = this.#decode<T>(record)
-    const entry = { key: this.#text, keyBytes: this.#bytes, value, revision }
+    const value = this.value<T>(record)
+    const entry = { key: this.#text, keyBytes: this.#bytes ?? keyPart(this.#text), value, revision }
     return expiresInMs === undefined ? entry : { ...entry, expiresIn: expiresInMs }
   }
 
@@ -119,10 +120,11 @@ class EntryDecoder<V> {
 
   keyEntry({ revision, expiresInMs }: ReadRecord): KeyEntry {
     const expiry = expiresInMs === undefined ? {} : { expiresIn: expiresInMs }
-    return { key: this.#text, keyBytes: this.#bytes, revision, ...expiry }
+    return { key: this.#text, keyBytes: this.#bytes ?? keyPart(this.#text), revision, ...expiry }
   }
 
-  #decode<T extends V>({ value, revision, attributes }: ReadRecord): T {
+  /** Throws UndecodableError. */
+  value<T extends V>({ value, revision, attributes }: ReadRecord): T {
     // Copy the bytes: a codec may keep them, which would retain the whole network frame.
     const stored = mayKeepBytes(this.#codec) ? new Uint8Array(value) : value
     try {
