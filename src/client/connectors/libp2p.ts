@@ -14,7 +14,6 @@ import {
 } from '../../base/transport/transport.ts'
 import { isWellFormedToken, TOKEN_LENGTH, TOKEN_PREFIX, type TokenSource } from '../auth/token.ts'
 import { isVisitorToken, parseVisitorToken } from '../auth/visitor-token.ts'
-import type { RouterTransport } from '../routing/calls/types.ts'
 import type { Connector, ConnectorOptions } from './connector.ts'
 import { deferTransport } from './deferred-transport.ts'
 import { checkNodeVersion } from './node-version.ts'
@@ -44,10 +43,7 @@ export function libp2pConnector({ seeds: given, token, clusterKey }: ConnectorOp
   const seeds = (given ?? [token === undefined ? SEED_DEFAULT : TOKEN_SEED_DEFAULT]).map(checkSeed)
   const keys = parseClusterKeys(clusterKey)
   if (keys === undefined) throw invalid('clusterKey must be 64 hex digits or 32 bytes')
-  const open: Connector['open'] = (handshakeMs, source) =>
-    source === undefined
-      ? openTransport(keys, handshakeMs)
-      : openTokenTransport(source, handshakeMs)
+  const open: Connector['open'] = (handshakeMs, source) => openTransport(keys, handshakeMs, source)
   return {
     seeds,
     timers: realTimers,
@@ -95,34 +91,20 @@ function checkToken(text: string): void {
   throw errorOf(failure('unauthenticated', message))
 }
 
-async function openTokenTransport(
-  token: TokenSource,
-  handshakeMs: number
-): Promise<RouterTransport> {
+async function openTransport(keys: ClusterKeys, handshakeMs: number, token?: TokenSource) {
+  if (token === undefined) return await openMesh(keys, handshakeMs)
   const { CLIENT_ADDRESS_KEY, TokenTransport } = await import('../auth/token-transport.ts')
-  return new TokenTransport(
-    await openTransport({ clusterKey: CLIENT_ADDRESS_KEY }, handshakeMs),
-    token,
-    realTimers,
-    verifySignature
-  )
+  const inner = await openMesh({ clusterKey: CLIENT_ADDRESS_KEY }, handshakeMs)
+  return new TokenTransport(inner, token, realTimers, verifySignature)
 }
 
-async function openTransport(keys: ClusterKeys, handshakeMs: number): Promise<Transport> {
-  const role = 'client' as const
+async function openMesh(keys: ClusterKeys, handshakeMs: number): Promise<Transport> {
+  const anonymous = { role: 'client', privateKey: undefined, listen: [], announce: [] } as const
   const bounds = { upgradeTimeoutMs: handshakeMs, helloTimeoutMs: handshakeMs }
   try {
-    return await openLibp2p({
-      privateKey: undefined,
-      listen: [],
-      announce: [],
-      ...keys,
-      role,
-      bounds
-    })
+    return await openLibp2p({ ...anonymous, ...keys, bounds })
   } catch (cause) {
-    const reason = errorMessage(cause)
-    const message = `the libp2p transport could not be opened: ${reason}`
+    const message = `the libp2p transport could not be opened: ${errorMessage(cause)}`
     throw errorOf(failure('unavailable', message), { cause })
   }
 }

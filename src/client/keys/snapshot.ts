@@ -32,7 +32,6 @@ interface OpenSnapshot {
   readonly map: ClusterMap
   readonly moment: Moment
   readonly reader: MomentReader
-  readonly cursor: string | undefined
   /** The default timeout of a request. */
   readonly timeoutMs: number
 }
@@ -56,15 +55,11 @@ export async function openSnapshot<V>(
   const at = checkMoment(options.at, 'at')
   const { prefix } = client.namespace.range(options)
   if (!client.context.map) await awaitMap(client.context, { timeoutMs, signal })
-  const map = clusterMapOf(client.context)
   const lease = new SnapshotLease(client, { prefix, at, timeoutMs, signal, onProgress })
   const moment = await lease.open()
   const reader = new MomentReader(lease.context, moment, { timeoutMs, knownUpTo: [] })
-  const cursor = moment.stamp === undefined ? undefined : formatMomentCursor(map, moment.stamp)
-  return new SnapshotView(
-    { lease, map: clusterMapOf(client.context), moment, reader, cursor, timeoutMs },
-    client.namespace
-  )
+  const map = clusterMapOf(client.context)
+  return new SnapshotView({ lease, map, moment, reader, timeoutMs }, client.namespace)
 }
 
 class SnapshotView<V> implements Snapshot<V> {
@@ -78,7 +73,7 @@ class SnapshotView<V> implements Snapshot<V> {
     const time =
       stamp === undefined ? Math.max(...cuts.map((cut) => cut.time)) : timeOfMoment(stamp)
     this.time = new Date(dateOf(open.map, time))
-    this.cursor = open.cursor
+    this.cursor = stamp === undefined ? undefined : formatMomentCursor(open.map, stamp)
     this.#open = open
     this.#namespace = namespace
   }

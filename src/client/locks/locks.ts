@@ -204,10 +204,10 @@ export async function lockAll(
     for (const lock of all) await lock[Symbol.asyncDispose]()
     throw error
   }
-  return new PessimisticLock(all)
+  return new HeldLocks(all)
 }
 
-class PessimisticLock implements Locks {
+class HeldLocks implements Locks {
   readonly all: readonly Lock[]
   readonly signal: AbortSignal
 

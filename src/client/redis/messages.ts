@@ -173,7 +173,7 @@ const fieldsOf = <Table>(table: Table, type: keyof Table) => table[type] as Layo
 
 /** Only nodes can read `lookups`. */
 export function encodeOutcomes(outcomes: Outcomes, withLookups = false): Uint8Array {
-  const write = withLookups ? writeWithLookups : writeOutcome
+  const write = (encoder: Encoder, outcome: Outcome) => writeOutcome(encoder, outcome, withLookups)
   return new Encoder().list(outcomes, (encoder, run) => encoder.list(run, write)).finish()
 }
 
@@ -275,34 +275,18 @@ export function readSequenceNumber(decoder: Decoder): SequenceNumber {
   return { group: decoder.number(), number: decoder.number() }
 }
 
-function writeWithLookups(encoder: Encoder, outcome: Outcome): Encoder {
-  if (outcome.type !== 'completed') return writeOutcome(encoder, outcome)
-  return writeCompleted(encoder, outcome, outcome.lookups)
-}
-
-function writeCompleted(encoder: Encoder, outcome: Completed, lookups?: Lookups): Encoder {
+function writeOutcome(encoder: Encoder, outcome: Outcome, withLookups: boolean): Encoder {
+  if (outcome.type !== 'completed') {
+    encoder.number(OUTCOMES.indexOf(outcome.type))
+    return encoder.write(fieldsOf(UNFINISHED, outcome.type), outcome)
+  }
+  const lookups = withLookups ? outcome.lookups : undefined
   if (outcome.sequence !== undefined)
     encoder.number(OUTCOMES.indexOf('sequence')).list(outcome.sequence, writeSequenceNumber)
   encoder.number(OUTCOMES.indexOf(lookups ? 'completed-with-lookups' : 'completed'))
   if (lookups) encoder.number(lookups.hits).number(lookups.misses)
   encoder.reply(outcome.reply).list(outcome.messages, writeMessage)
   return encoder.boolean(outcome.hasChangedCatalog)
-}
-
-function readCompleted(decoder: Decoder, lookups: Lookups | undefined): Completed {
-  return {
-    type: 'completed',
-    reply: decoder.reply(),
-    messages: decoder.list(readMessage),
-    hasChangedCatalog: decoder.boolean(),
-    lookups
-  }
-}
-
-function writeOutcome(encoder: Encoder, outcome: Outcome): Encoder {
-  if (outcome.type === 'completed') return writeCompleted(encoder, outcome)
-  encoder.number(OUTCOMES.indexOf(outcome.type))
-  return encoder.write(fieldsOf(UNFINISHED, outcome.type), outcome)
 }
 
 const readLookups = (decoder: Decoder): Lookups => ({
@@ -331,14 +315,12 @@ function* readOutcomeInSteps(decoder: Decoder): Steps<Outcome> {
 }
 
 function readOutcome(decoder: Decoder, type = decoder.choice(OUTCOMES)): Outcome {
-  switch (type) {
-    case 'completed':
-      return readCompleted(decoder, undefined)
-    case 'sequence':
-      return withSequence(decoder.list(readSequenceNumber), readOutcome(decoder))
-    case 'completed-with-lookups':
-      return readCompleted(decoder, readLookups(decoder))
-    default:
-      return { type, ...decoder.read(fieldsOf(UNFINISHED, type)) } as Outcome
-  }
+  if (type === 'sequence')
+    return withSequence(decoder.list(readSequenceNumber), readOutcome(decoder))
+  if (type !== 'completed' && type !== 'completed-with-lookups')
+    return { type, ...decoder.read(fieldsOf(UNFINISHED, type)) } as Outcome
+  const lookups = type === 'completed' ? undefined : readLookups(decoder)
+  const reply = decoder.reply()
+  const messages = decoder.list(readMessage)
+  return { type: 'completed', reply, messages, hasChangedCatalog: decoder.boolean(), lookups }
 }

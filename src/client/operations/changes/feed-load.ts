@@ -6,12 +6,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import { fetchRange } from '../moments/history-range.ts'
 import { nameOfKey } from '../transactions/transaction-steps.ts'
-import {
-  type LoadSpec,
-  RangeLoader,
-  ROUND_BYTES,
-  type UnreadKeys
-} from '../watches/range-loader.ts'
+import { type LoadSpec, RangeLoader, ROUND_BYTES } from '../watches/range-loader.ts'
 import { type Items, type ResumingWatch, until } from '../watches/resuming-watch.ts'
 import type { WatchContext } from '../watches/watch-context.ts'
 import { BATCH_BYTES_MAX, BATCH_CHANGES_MAX, sizeOf } from './change-buffer.ts'
@@ -20,7 +15,7 @@ import type { ChangeMerger } from './change-merger.ts'
 /** Keys that have been scanned, but not delivered. */
 interface Chunk {
   /** The keys below these belong to earlier chunks. */
-  readonly start: UnreadKeys
+  readonly start: RangeLoader['unread']
   readonly entries: Map<string, WatchedChange>
   readonly groups: Set<GroupId>
   /** No change that the scan has seen is above this stamp. Infinity until it has been read. */

@@ -38,18 +38,17 @@ export interface LoadSpec extends Pick<WatchSpec, 'span' | 'groupsOf' | 'timeout
   readonly details?: boolean
 }
 
-/** The first key that has not been read, for each group that has one. */
-export type UnreadKeys = ReadonlyMap<GroupId, Uint8Array>
 type PageRequest = CallOf<'scan' | 'merged-scan'>
 type OnPage = (group: GroupId, entries: readonly WatchedChange[]) => void
 
 /** Reads the first state of a watch or a feed in rounds of pages, and never reads ahead. */
 export class RangeLoader {
+  /** The first key that has not been read, for each group that has one. */
+  readonly unread = new Map<GroupId, Uint8Array>()
   readonly #context: WatchContext
   readonly #spec: LoadSpec
   readonly #watch: ResumingWatch
   readonly #partitions: number
-  readonly #unread = new Map<GroupId, Uint8Array>()
   #timeoutMs: number
   #isFirstRound = true
 
@@ -59,11 +58,7 @@ export class RangeLoader {
     this.#watch = watch
     this.#timeoutMs = spec.timeoutMs
     this.#partitions = context.view?.map.settings.partitions ?? 1
-    for (const group of spec.groupsOf(this.#partitions)) this.#unread.set(group, spec.span.start)
-  }
-
-  get unread(): UnreadKeys {
-    return this.#unread
+    for (const group of spec.groupsOf(this.#partitions)) this.unread.set(group, spec.span.start)
   }
 
   isUnread(key: Uint8Array, unread = this.unread): boolean {
@@ -91,7 +86,7 @@ export class RangeLoader {
 
   /** One page from each leader, which is all that a short range needs. */
   #mergedRequests(): PageRequest[] {
-    const groups = [...this.#unread.keys()]
+    const groups = [...this.unread.keys()]
     const sets = this.#context.merging?.mergeableGroups({ groups, consistency: 'strong' }) ?? []
     const scan = this.#scanFrom(this.#spec.span.start, MERGED_LIMIT_MAX, groups.length)
     return sets.slice(0, ROUND_GROUPS_MAX).map((set) => {
@@ -101,7 +96,7 @@ export class RangeLoader {
   }
 
   #groupRequests(): PageRequest[] {
-    const round = [...this.#unread].slice(0, ROUND_GROUPS_MAX)
+    const round = [...this.unread].slice(0, ROUND_GROUPS_MAX)
     return round.map(([group, start]) => {
       const scan = this.#scanFrom(start, SCAN_ENTRIES_MAX, round.length)
       return { kind: 'scan', group, scan, consistency: 'strong' }
@@ -134,8 +129,8 @@ export class RangeLoader {
       return yield* this.#pauseAfter(outcome.failure)
     }
     for (const { group, changes } of outcome.pages) {
-      if (next === undefined) this.#unread.delete(group)
-      else this.#unread.set(group, next)
+      if (next === undefined) this.unread.delete(group)
+      else this.unread.set(group, next)
       onPage(group, changes)
     }
   }

@@ -168,7 +168,7 @@ export class FakeBackend implements Backend {
       const result = this.locks.apply({ type: 'acquire', ...spec, wait: false })
       if (result.type === 'granted') {
         const grant = { ...spec, token: result.token, group: this.group, since: 0 }
-        done({ ok: true, grant, waited: false, groups: this.groups })
+        done({ ok: true, grant, groups: this.groups })
       } else {
         const { owner, heldMs } = result.type === 'locked' ? result.holder : UNKNOWN_HOLDER
         const holder = { owner, since: this.now - heldMs }
