@@ -58,7 +58,7 @@ export class LockHandle implements Lock {
     this.key = key
     this.token = lease.grant.token
     this.#lease = lease
-    lease.addHandle()
+    lease.handles++
   }
 
   /** The key including the namespace prefix. */
@@ -91,11 +91,10 @@ export class LockHandle implements Lock {
         if (failed === undefined) resolve()
         else resolve(rejection(() => errorOf(failed)))
       }
-      if (this.#isDetached) this.#lease.release(done)
-      else {
-        this.#isDetached = true
-        this.#lease.releaseHandle(done)
-      }
+      const isLast = this.#isDetached || --this.#lease.handles === 0
+      this.#isDetached = true
+      if (isLast) this.#lease.release(done)
+      else done(this.#lease.isHeld ? undefined : LOCK_LOST)
     })
     if (!canRetry) this.#released = released
     return released
