@@ -140,6 +140,42 @@ export const OTHER_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M8861',
+    description: 'a page of keys ignores the expiry index',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/key-page.ts',
+        from: 'if (records.size === 0) done(',
+        to: 'if (records.size >= 0) done('
+      }
+    ],
+    detectedBy: 'test/simulation/requests/count-and-clear.slow.test.ts'
+  },
+  {
+    id: 'M8862',
+    description: 'a page of keys shows those of a flushed database',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/key-page.ts',
+        from: ' && state.databases.flushed.isEmpty',
+        to: ''
+      }
+    ],
+    detectedBy: 'test/simulation/requests/count-and-clear.slow.test.ts'
+  },
+  {
+    id: 'M8863',
+    description: 'a clear forgets the keys that a batch has skipped',
+    edits: [
+      {
+        file: 'src/client/operations/scans/delete-range.ts',
+        from: 'this.#skipped.pop() ?? ',
+        to: ''
+      }
+    ],
+    detectedBy: 'test/simulation/access/clear.test.ts'
+  },
+  {
     id: 'M8801',
     description: 'a write of a batch overtakes a skipped write of its key',
     edits: [

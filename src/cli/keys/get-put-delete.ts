@@ -4,6 +4,7 @@ import type { Consistency, Deleted, Written } from '../../client/api/api.ts'
 import type { Entry } from '../../client/api/key-api.ts'
 import { groupsOf, resolveRange } from '../../client/calls/arguments.ts'
 import { toPromise } from '../../client/calls/promises.ts'
+import { createReadContext } from '../../client/operations/call-context.ts'
 import { type DeleteRangeOutcome, deleteRange } from '../../client/operations/scans/delete-range.ts'
 import { jsonBytes } from '../../interfaces/http/json-bytes.ts'
 import { quoteKey } from '../../layers/loading/selection.ts'
@@ -124,7 +125,7 @@ async function removeAll(call: Invocation, prefix: string): Promise<CommandResul
     const request = { groups: groupsOf(range, partitions), span: range.span }
     const limits = { ...connection, deadline: Number.POSITIVE_INFINITY }
     return await toPromise<DeleteRangeOutcome>(signal, (done) =>
-      deleteRange(router, request, limits, done)
+      deleteRange(createReadContext(router), request, limits, done)
     )
   })
   return doneWith({ deleted: count }, `deleted ${count} ${count === 1 ? 'key' : 'keys'}`, count > 0)

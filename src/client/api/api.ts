@@ -428,7 +428,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   ): AsyncIterableIterator<Entry<T>>
   /** Iterates over a range in byte order, without transferring the values. */
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
-  /** Counts the keys of a range, by default all. It takes as long as a scan with `keysOnly`. */
+  /** Counts the keys of a range, by default all. The nodes pass over each key of the range. */
   count(options?: CountOptions): Promise<number>
   /**
    * Opens a view of the keys at one point in time, now or `at` an earlier one. It takes no locks,

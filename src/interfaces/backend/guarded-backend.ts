@@ -7,7 +7,12 @@ import type { LockOutcome } from '../../client/operations/locks/lock-renewal.ts'
 import type { FencedOutcome } from '../../client/operations/transactions/fenced-write.ts'
 import type { TransactionOutcome } from '../../client/operations/transactions/transaction-steps.ts'
 import { type PollSender, sendOnce } from '../../client/operations/watches/watch-polls.ts'
-import type { CallOperation, CallOutcome } from '../../client/routing/calls/types.ts'
+import type {
+  CallOf,
+  CallOperation,
+  CallOutcome,
+  OnOutcome
+} from '../../client/routing/calls/types.ts'
 import { outcomeOfResult } from '../../core/auth/audit-log.ts'
 import type { Caller } from '../../core/auth/caller.ts'
 import type { Action } from '../../core/auth/permissions.ts'
@@ -36,10 +41,13 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
     sockets: () => undefined,
     call: (call, options, done) => {
       if (releasesIdempotencyLock(call)) return backend.call(call, options, done)
+      const action = caller.withKeys(actionOfCall(call))
+      if (call.kind === 'write-batch' && (caller.rate !== undefined || caller.isAudited(action)))
+        return skipBatch(call as CallOf<'write-batch'>, done as OnOutcome<'write-batch'>)
       const fields = fieldsSetFor(caller, call)
       const own = fields === undefined ? call : { ...call, ...fields }
       return run<Parameters<typeof done>[0]>(
-        { action: caller.withKeys(actionOfCall(call)), request: call },
+        { action, request: call },
         options,
         (finish) => backend.call(own, { ...options, principal }, finish),
         done
@@ -72,6 +80,12 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
     ...watchMethodsOf(backend, caller),
     ...uncheckedMethodsOf(backend)
   }
+}
+
+/** The writes of the batch then come one by one, so that each is counted and audited. */
+function skipBatch({ kind, group }: CallOf<'write-batch'>, done: OnOutcome<'write-batch'>): Cancel {
+  done({ ok: true, kind, group, applied: 0, outcomes: [] })
+  return () => {}
 }
 
 /** The fields of a call that depend on who makes it. */

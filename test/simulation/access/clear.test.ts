@@ -1,12 +1,15 @@
-import { expect, test } from 'vitest'
+import { assert, expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import {
   type DeleteRangeOutcome,
   deleteRange
 } from '../../../src/client/operations/scans/delete-range.ts'
+import { guardBackend } from '../../../src/interfaces/backend/guarded-backend.ts'
+import { createBackend } from '../../../src/interfaces/backend/node-backend.ts'
 import { IDENTITY_KEY, roleOf, userOf } from '../../support/server/users.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import { routerContext } from '../harness/callers.ts'
 import { SecuredCluster } from './secured-cluster.ts'
 
 test('a refused clear says that it changed nothing only if that is so', () => {
@@ -23,7 +26,7 @@ test('a refused clear says that it changed nothing only if that is so', () => {
   const range = { groups: [1, 2], span: spanOfPrefix(utf8('ada/')) }
   const clear = () =>
     awaitResult<DeleteRangeOutcome>(secured.cluster, (done) =>
-      deleteRange(eve, range, { timeoutMs: 15_000 }, done)
+      deleteRange(routerContext(eve), range, { timeoutMs: 15_000 }, done)
     )
   const message = expect.stringContaining('lacks the write permission')
   expect(clear()).toMatchObject({ deleted: 1, failure: { outcome: 'unknown', message } })
@@ -31,4 +34,23 @@ test('a refused clear says that it changed nothing only if that is so', () => {
     deleted: 0,
     failure: { code: 'forbidden', outcome: 'not_applied' }
   })
+})
+
+test.each(['the client', 'HTTP'])('each delete of a clear by %s is audited', (door) => {
+  const secured = new SecuredCluster('audited clear').enable()
+  const ada = secured.connect('ada')
+  for (const key of Array.from({ length: 10 }, (_, i) => utf8(`ada/${i}`)))
+    secured.call(ada, { kind: 'mutate', operation: { type: 'put', key, value: key } })
+  const backend = createBackend(secured.servers[0] ?? assert.fail())
+  const login = backend.access?.loginAs('ada', { via: 'http', address: '127.0.0.1' })
+  assert(login?.ok)
+  const { call } = door === 'HTTP' ? guardBackend(backend, login.caller) : routerContext(ada)
+  const range = { groups: [1, 2], span: spanOfPrefix(utf8('ada/')) }
+  const context = { ...routerContext(ada), call, merging: undefined }
+  const outcome = awaitResult<DeleteRangeOutcome>(secured.cluster, (done) =>
+    deleteRange(context, range, { timeoutMs: 15_000 }, done)
+  )
+  expect(outcome).toMatchObject({ ok: true, deleted: 10 })
+  secured.cluster.run(2_000)
+  expect(secured.audit.filter((line) => line.call === 'delete')).toHaveLength(10)
 })

@@ -6,7 +6,7 @@ import { queue } from '../../../src/layers/queue/queue.ts'
 import { errorOf, ONE_NODE, runProgram } from '../../support/simulation/program.ts'
 
 test('count and clear cover their range, however long that takes', async () => {
-  await runProgram('clear', ONE_NODE, async ({ clients: [kv], runtime }) => {
+  await runProgram('clear', ONE_NODE, async ({ clients: [kv], runtime, cluster }) => {
     const keys = ['a', 'c', ...Array.from({ length: 900 }, (_, i) => `b/${1_000 + i}`)]
     await kv.batch(keys.map((put) => ({ put, value: 1 })))
     const view = kv.namespace('b/')
@@ -15,6 +15,7 @@ test('count and clear cover their range, however long that takes', async () => {
     for (const refused of [kv.clear({}), kv.clear({ prefix: '' }), ...unset].map(errorOf))
       expect(await refused).toMatchObject({ code: 'invalid_argument' })
     expect(await view.clear({ end: '1010' })).toEqual({ deleted: 10 })
+    cluster.network.delay = () => 6
     const [startedAt, timeout] = [runtime.monotonic(), 30]
     expect(await view.clear({ timeout })).toEqual({ deleted: 890 })
     expect(runtime.monotonic() - startedAt).toBeGreaterThan(timeout)

@@ -9,6 +9,7 @@ import { ANCHORED_CLAIMS_SINCE } from '../commands/idempotency.ts'
 import { WRITE_BATCHES_SINCE } from '../commands/write-batch.ts'
 import { LOG_READS_SINCE } from '../commit/log-read.ts'
 import { ONE_RESULT_SINCE } from '../commit/transaction.ts'
+import { hasScanHints, SCAN_HINTS_SINCE } from '../reads/scan.ts'
 import { settingsSince } from '../settings/table.ts'
 import { PROTOCOL_VERSION } from './handshake.ts'
 import type { Request, RequestKind } from './request.ts'
@@ -45,6 +46,7 @@ export function commandSince({ operation }: Command): number {
 export function requestSince({ kind, body }: Pick<Request, 'kind' | 'body'>): number {
   if (kind === 'mutate' && operationTypeOf(body) !== undefined)
     return commandSince(decodeCommand(body))
+  if (kind === 'scan' && hasScanHints(body)) return SCAN_HINTS_SINCE
   return NEW_REQUESTS[kind] ?? ANY_VERSION
 }
 

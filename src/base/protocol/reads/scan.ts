@@ -21,6 +21,12 @@ export const KEY_SPAN = struct({
 const MARKS_LEASES = 8
 const RAW = 16
 const CREATION = 32
+const KEYS_ENOUGH = 64
+const COUNT_ENOUGH = 128
+
+/** The cluster version of `areKeysEnough` and `isCountEnough`. */
+export const SCAN_HINTS_SINCE = 8
+export const hasScanHints = ([flags = 0]: Uint8Array): boolean => flags >= KEYS_ENOUGH
 
 export type ScanRequest = ValueOf<typeof SCAN_REQUEST>
 export const SCAN_REQUEST = struct(
@@ -37,6 +43,10 @@ export const SCAN_REQUEST = struct(
     isRaw: ifBit(RAW, mark),
     /** Lowers `applied` in the reply to an index after which the span has gained no key. */
     asksForCreation: ifBit(CREATION, mark),
+    /** Lets the node leave the records unread. The entries then have the revision 0, and no TTL. */
+    areKeysEnough: ifBit(KEYS_ENOUGH, mark),
+    /** Lets the node reply with `omitted` in place of the entries. */
+    isCountEnough: ifBit(COUNT_ENOUGH, mark),
     /** A page ends at whichever limit it reaches first. A single entry may exceed `bytesMax`. */
     entriesMax: within(
       varint,
@@ -88,6 +98,8 @@ export const SCAN_PAGE = struct(
     next: orElse(ifBit(1, BOUND), undefined),
     /** The highest revision and expiry time among the keys that were skipped as expired. */
     observedExpiry: orUndefined(ifBit(2, OBSERVED_EXPIRY)),
+    /** The number of keys that the page has besides its entries. */
+    omitted: ifBit(4, varint),
     entries: list(SCAN_ENTRIES_MAX, SCAN_ENTRY)
   }
 )

@@ -13,7 +13,8 @@ export function countRange(
   options: StreamOptions,
   done: (outcome: CountOutcome) => void
 ): Cancel {
-  const query = { ...range, reverse: false, keysOnly: true, limit: undefined }
+  const hints = { keysOnly: true, areKeysEnough: true, isCountEnough: true }
+  const query = { ...range, ...hints, reverse: false, limit: undefined }
   return startOperation(countEntries(new ScanStream(context, query, options)), done)
 }
 
@@ -21,7 +22,7 @@ function* countEntries(stream: ScanStream): Coroutine<CountOutcome> {
   for (let count = 0; ;) {
     const batch = yield* stream.read()
     if (!batch.ok) return batch
-    if (batch.entries.length === 0) return { ok: true, count }
+    if (batch.entries.length === 0) return { ok: true, count: count + stream.omitted }
     count += batch.entries.length
   }
 }

@@ -2,6 +2,7 @@ import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { type Coroutine, suspend, Task } from '../../../base/platform/coroutine.ts'
 import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { Failure, OrFailure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
@@ -11,8 +12,10 @@ import {
   type KeySpan,
   keyAfter,
   prefixedSpan,
+  SCAN_HINTS_SINCE,
   type ScanEntry,
-  type ScanPage
+  type ScanPage,
+  type ScanRequest
 } from '../../../base/protocol/reads/scan.ts'
 import type {
   CallOf,
@@ -91,6 +94,10 @@ export interface StreamQuery extends ScanQuery {
    * `ScanStream.rest` says where it ends.
    */
   readonly isOneRound?: boolean
+  /** Lets nodes leave the records of a long scan unread; see `ScanRequest.areKeysEnough`. */
+  readonly areKeysEnough?: boolean
+  /** Lets nodes count keys rather than send them. `ScanStream.omitted` is their number. */
+  readonly isCountEnough?: boolean
   /** Gets the applied indexes at which each page was read. */
   readonly onRead?: (groups: readonly ObservedGroup[]) => void
 }
@@ -156,6 +163,8 @@ interface PageContext<Kind extends ScanKind> extends Pick<CallContext, 'clock' |
 }
 
 export interface ScanContext extends PageContext<'scan'> {
+  /** Without it, the scan uses no format that needs a new cluster version. */
+  readonly map?: ClusterMap | undefined
   /** What each buffered entry counts for besides its key and value. Default: 0. */
   readonly entryBytes?: () => number
   /** Lets nodes merge the pages of short scans, and the first pages of those without a limit. */
@@ -208,6 +217,7 @@ export class ScanStream {
   #isStepDue = false
   /** After the batch of `isOneRound`: the span that remains to be read; undefined at the end. */
   rest: KeySpan | undefined
+  omitted = 0
 
   constructor(context: ScanContext, query: StreamQuery, options: StreamOptions) {
     const { span, limit, prefixes = [undefined] } = query
@@ -405,9 +415,19 @@ export class ScanStream {
     const session = minApplied === undefined ? {} : { minApplied }
     // Batch only the requests for first pages. Later pages are large, so each should be delivered
     // as soon as it is ready.
-    const batch = rest === this.#query.span && this.#groupCount > 1 ? this : undefined
-    const operation = { kind: 'scan', group, scan, batch, ...read, ...session } as const
+    const isFirst = rest === this.#query.span
+    const batch = isFirst && this.#groupCount > 1 ? this : undefined
+    const hinted = isFirst ? scan : this.#withHints(scan)
+    const operation = { kind: 'scan', group, scan: hinted, batch, ...read, ...session } as const
     return fetchPage<'scan'>(this.#context, operation, this.#options)
+  }
+
+  /** Keys alone are so cheap to read that the cost of a request would dominate a small page. */
+  #withHints(scan: ScanRequest): ScanRequest {
+    const { areKeysEnough, isCountEnough } = this.#query
+    if (!areKeysEnough || (this.#context.map?.clusterVersion ?? 0) < SCAN_HINTS_SINCE) return scan
+    const bytesMax = isCountEnough ? PAGE_BYTES_MAX : scan.bytesMax
+    return { ...scan, areKeysEnough, isCountEnough, entriesMax: SCAN_ENTRIES_MAX, bytesMax }
   }
 
   #addPage(
@@ -418,6 +438,7 @@ export class ScanStream {
   ): void {
     const { entries, next } = withoutPrefix(page, source.prefix)
     this.#query.onRead?.(groups)
+    this.omitted += page.omitted ?? 0
     source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
     source.rest = restAfter(rest, next, this.#query.reverse)
     source.entriesMax = Math.min(SCAN_ENTRIES_MAX, source.entriesMax * PAGE_GROWTH)

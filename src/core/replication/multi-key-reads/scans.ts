@@ -53,6 +53,7 @@ import {
   withoutLongWaits
 } from '../replies.ts'
 import { FolderScan } from './folder-scan.ts'
+import { type KeyPage, mayReadKeyPage, readKeyPage } from './key-page.ts'
 import { type IndexedKeys, MergedScan, type Scan, type ServedPage } from './merged-scan.ts'
 import {
   entryOf,
@@ -101,6 +102,12 @@ interface ReadPoint extends ReadTime {
   readonly applied: Index
   /** By `keyText`. */
   readonly heldKeys: ReadonlyMap<string, HeldKey>
+}
+
+interface Timing {
+  readonly point: ReadPoint
+  readonly readAt: number
+  readonly ageMs: number
 }
 
 /**
@@ -253,6 +260,7 @@ export class Scans {
     const readAt = this.#nodeReplicas.clock.monotonic()
     const ageMs = consistency === 'eventual' ? this.#ageMs(replica, point) : 0
     const timing = { point, readAt, ageMs }
+    if (mayReadKeyPage(scan) && !isEmpty(scan)) return this.#readKeys(scan, view, timing)
     const runs = runsOf(scan)
     const rest = runs ? runs.rest(request, request.reverse) : request
     const { emptyReads = 0 } = scan
@@ -283,11 +291,17 @@ export class Scans {
     })
   }
 
-  #buildPage(
-    rows: RangePage,
-    scan: Scan,
-    { point, readAt, ageMs }: { point: ReadPoint; readAt: number; ageMs: number }
-  ): void {
+  #readKeys(scan: Scan, view: ReadView, timing: Timing): void {
+    probe('replication: a page is read without its records')
+    this.#readCost += LARGE_PAGE_COST
+    readKeyPage(view, scan, timing.point, (page) => {
+      if (page !== undefined) this.#buildPage(page, scan, timing)
+      else this.#admit({ ...scan, request: { ...scan.request, areKeysEnough: false } })
+      this.#release(LARGE_PAGE_COST)
+    })
+  }
+
+  #buildPage(rows: RangePage | KeyPage, scan: Scan, { point, readAt, ageMs }: Timing): void {
     const { request, consistency } = scan
     const page = visiblePage(rows, request, { point, consistency })
     if (consistency === 'eventual') {
@@ -461,10 +475,14 @@ function readPointOf(scan: Scan, view: ReadView): ReadPoint {
   return { ...time, askedAt: scan.askedAt, applied, heldKeys }
 }
 
-function sendPage({ responder, onPage }: Scan, served: ServedPage): void {
+function sendPage({ request, responder, onPage, consistency }: Scan, served: ServedPage): void {
+  if (onPage !== undefined) return onPage(served)
   const { page, applied, waitMs } = served
-  if (onPage !== undefined) onPage(served)
-  else responder.respond({ ...ok(applied, SCAN_PAGE.encode(page)), waitMs })
+  // The client of a session hides the keys that it has seen expire.
+  const isCounted = ({ expiresAt }: ScanEntry) => consistency !== 'session' || !expiresAt
+  const omits = request.isCountEnough && page.entries.every(isCounted)
+  const sent = omits ? { ...page, entries: [], omitted: page.entries.length } : page
+  responder.respond({ ...ok(applied, SCAN_PAGE.encode(sent)), waitMs })
 }
 
 function singleKeyPage(
@@ -486,7 +504,7 @@ function singleKeyPage(
  * end the page before it.
  */
 function visiblePage(
-  rows: RangePage,
+  rows: RangePage | KeyPage,
   request: ScanRequest,
   { point, consistency }: { readonly point: ReadPoint; readonly consistency: Consistency }
 ): VisiblePage {
@@ -497,7 +515,7 @@ function visiblePage(
   let bytes = 0
   for (const [at, stored] of rows.entries) {
     const key = userKeyOf(at)
-    const record = decodeRecord(stored)
+    const record = 'recordOf' in rows ? rows.recordOf(key) : decodeRecord(stored)
     const since = heldKeys.size === 0 ? undefined : heldKeys.get(keyText(key))?.since
     const visibility = visibilityOf(key, record, point, since)
     if (visibility === 'expiring') {

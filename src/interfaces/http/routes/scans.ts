@@ -268,6 +268,7 @@ function contextOf(backend: Backend, call: Backend['call'] = backend.call.bind(b
   const base = { call, clock: realClock, timers: realTimers }
   return {
     ...base,
+    map: backend.map(),
     merging: { ...base, mergeableGroups: (query: GroupsQuery) => backend.mergeableGroups(query) }
   }
 }
