@@ -33,6 +33,7 @@ import { checkRepairOfAllReplicas } from '../storage/row-damage.ts'
 import { BackupWorkload } from '../workloads/backups.ts'
 import { BusyCounterWorkload } from '../workloads/busy-counters.ts'
 import { ContentionWorkload } from '../workloads/contention.ts'
+import { CountAndClearWorkload } from '../workloads/count-and-clear.ts'
 import { FollowerReadWorkload } from '../workloads/follower-reads.ts'
 import { HistoryWorkload } from '../workloads/history/workload.ts'
 import { IdempotentIncrementWorkload } from '../workloads/idempotent-increments.ts'
@@ -163,6 +164,7 @@ class SeedScenario {
   readonly #contention: ContentionWorkload | undefined
   readonly #writeOrder: WriteOrderWorkload | undefined
   readonly #writeBatches: WriteBatchWorkload | undefined
+  readonly #clears: CountAndClearWorkload | undefined
   readonly #busyCounters: BusyCounterWorkload | undefined
   readonly #historyMode: HistoryMode
   readonly #moments: HistoryWorkload | undefined
@@ -209,6 +211,7 @@ class SeedScenario {
     this.#contention = this.#drawWorkload(ContentionWorkload, 'contention')
     this.#writeOrder = this.#drawWorkload(WriteOrderWorkload, 'write order')
     this.#writeBatches = this.#drawWorkload(WriteBatchWorkload, 'write batches')
+    this.#clears = this.#drawWorkload(CountAndClearWorkload, 'clears')
     this.#busyCounters = this.#drawWorkload(BusyCounterWorkload, 'busy counters')
     this.#moments =
       mode === 'off' ? undefined : new HistoryWorkload(this.#cluster, this.#shape.partitions)
@@ -243,6 +246,7 @@ class SeedScenario {
       this.#staleReads,
       this.#writeOrder,
       this.#writeBatches,
+      this.#clears,
       this.#busyCounters,
       this.#moments
     ].filter((workload) => workload !== undefined)
@@ -299,6 +303,7 @@ class SeedScenario {
     this.#staleReads?.start()
     this.#writeOrder?.start()
     this.#writeBatches?.start()
+    this.#clears?.start()
     this.#busyCounters?.start()
     this.#moments?.start()
     // The swarm's faults are too short for a disk to count as slow.
