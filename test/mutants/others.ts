@@ -69,8 +69,8 @@ export const OTHER_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/operations/scans/scan.ts',
-        from: 'isFurther(least, bound, reverse)',
-        to: 'isFurther(bound, least, reverse)'
+        from: 'isFurther(least, rest, reverse)',
+        to: 'isFurther(rest, least, reverse)'
       }
     ]
   },

@@ -8,12 +8,12 @@ import type { KeySpan, ScanEntry } from '../../../base/protocol/reads/scan.ts'
 import type { CallResults, ScannedGroup } from '../../routing/calls/types.ts'
 import { startOperation } from '../requests.ts'
 import {
-  boundOf,
   MERGED_LIMIT_MAX,
   type ScanContext,
   type ScanQuery,
   ScanStream,
-  type StreamOptions
+  type StreamOptions,
+  type StreamQuery
 } from './scan.ts'
 
 /** The limit on rounds of requests per page. Unevenly spread keys can require several rounds. */
@@ -75,10 +75,11 @@ class PageRounds {
     const { clock, timers } = this.#context
     const { limit } = this.#query
     // Only the first round asks for merged pages.
-    let merging = limit <= MERGED_LIMIT_MAX ? this.#observing(this.#context.merging) : undefined
+    let merging = limit <= MERGED_LIMIT_MAX ? this.#context.merging : undefined
     for (; ; merging = undefined) {
       const context = { clock, timers, call: this.#callGroup, merging }
-      const stream = new ScanStream(context, { ...this.#query, isOneRound: true }, options)
+      const query = { ...this.#query, isOneRound: true, onRead: this.#onRead }
+      const stream = new ScanStream(context, query, options)
       const batch = yield* stream.read()
       if (!batch.ok) return batch
       const [{ entries }, { rest }] = [batch, stream]
@@ -102,7 +103,7 @@ class PageRounds {
       this.#pages.clear()
       return ++this.#emptyRounds <= EMPTY_ROUNDS_MAX
     }
-    const bound = boundOf(rest, this.#query.reverse) as Uint8Array
+    const bound = (this.#query.reverse ? rest.end : rest.start) as Uint8Array
     const before = this.#dense.size
     for (const [group, { result, mayGrow }] of this.#pages) {
       const { next } = result.page
@@ -127,28 +128,13 @@ class PageRounds {
       if (result.ok) {
         const mayGrow = result.page.entries.length >= entriesMax && entriesMax < maximum
         this.#pages.set(group, { result, mayGrow })
-        this.#observe([result], result.stalenessMs)
       }
       done(result)
     })
   }
 
-  #observing(merging: ScanContext['merging']): ScanContext['merging'] {
-    if (merging === undefined) return undefined
-    return {
-      clock: merging.clock,
-      timers: merging.timers,
-      mergeableGroups: (query) => merging.mergeableGroups(query),
-      call: (operation, options, done) =>
-        merging.call(operation, options, (result) => {
-          this.#hasMergedPages = true
-          if (result.ok) this.#observe(result.groups, result.stalenessMs)
-          done(result)
-        })
-    }
-  }
-
-  #observe(groups: readonly ScannedGroup[], stalenessMs: number): void {
+  readonly #onRead: NonNullable<StreamQuery['onRead']> = (groups, { kind, stalenessMs }) => {
+    this.#hasMergedPages ||= kind === 'merged-scan'
     for (const { group, applied, observedExpiry } of groups)
       this.#observed.set(group, { group, applied, observedExpiry })
     this.#stalenessMs = Math.max(this.#stalenessMs, stalenessMs)

@@ -1,7 +1,7 @@
 import { indexOfFirst } from '../../../base/platform/binary-search.ts'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { type Coroutine, suspend, Task } from '../../../base/platform/coroutine.ts'
-import { compareBytes, equalBytes } from '../../../base/protocol/bytes.ts'
+import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { Failure, OrFailure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
@@ -23,9 +23,9 @@ import type {
   CallResults,
   MergedSet,
   MinApplied,
-  ObservedGroup,
   OnOutcome,
-  RequestOptions
+  RequestOptions,
+  ScannedGroup
 } from '../../routing/calls/types.ts'
 import { groupsOutside } from '../../routing/merged-scans.ts'
 import type { RequestRouter } from '../../routing/request-router.ts'
@@ -99,7 +99,7 @@ export interface StreamQuery extends ScanQuery {
   /** Lets nodes count keys rather than send them. `ScanStream.omitted` is their number. */
   readonly isCountEnough?: boolean
   /** Gets the applied indexes at which each page was read. */
-  readonly onRead?: (groups: readonly ObservedGroup[]) => void
+  readonly onRead?: (groups: readonly ScannedGroup[], reply: CallResults[ScanKind]) => void
 }
 
 export interface StreamEntry extends ScanEntry {
@@ -124,7 +124,9 @@ interface StreamSource {
   readonly set: MergedSet | undefined
   /** How many more entries may come from merged pages. */
   readonly mergedEntriesLeft: number
+  /** What has been fetched and not taken, in scan order. */
   entries: readonly ScanEntry[]
+  /** The span that remains to be read; undefined at the end. */
   rest: KeySpan | undefined
   /** Set while a page request is in flight. */
   fetch: Task | undefined
@@ -139,22 +141,6 @@ interface PageSize {
   /** The fewest entries to request in a merged page. */
   readonly min: number
 }
-
-interface MergeSource {
-  /** The entries fetched so far, in scan order. */
-  readonly entries: readonly ScanEntry[]
-  /** The span that remains to be read; undefined at the end. */
-  readonly rest: KeySpan | undefined
-}
-
-/**
- * How far the scan has read in all groups.
- * - `at`: every group has been read up to `bound`.
- * - `end`: every group has been read completely.
- * - `stuck`: not known yet, because a reverse scan without an end key awaits its first pages.
- */
-type Frontier =
-  { readonly type: 'end' | 'stuck' } | { readonly type: 'at'; readonly bound: Uint8Array }
 
 type ScanKind = 'scan' | 'merged-scan'
 
@@ -329,11 +315,9 @@ export class ScanStream {
     const { span, reverse, isOneRound } = this.#query
     if (this.#onBatch === undefined || (isOneRound && this.#awaitedPages > 0)) return []
     const frontier = frontierOf(this.#sources, reverse)
-    if (frontier.type === 'stuck') return []
-    const bound = frontier.type === 'at' ? frontier.bound : undefined
     const all: ScanEntry[] = []
     for (const source of this.#sources) {
-      const count = countBefore(source.entries, bound, reverse)
+      const count = countBefore(source.entries, frontier, reverse)
       if (count === 0) continue
       for (const entry of source.entries.slice(0, count)) all.push(entry)
       source.entries = source.entries.slice(count)
@@ -344,13 +328,9 @@ export class ScanStream {
     this.#remaining -= merged.length
     if (isOneRound) {
       const key = all[merged.length]?.key
-      this.rest = restAfter(
-        span,
-        key === undefined ? bound : reverse ? keyAfter(key) : key,
-        reverse
-      )
+      this.rest = key ? restAfter(span, reverse ? keyAfter(key) : key, reverse) : frontier
     }
-    if (isOneRound || this.#remaining === 0 || frontier.type === 'end') this.stop()
+    if (isOneRound || this.#remaining === 0 || frontier === undefined) this.stop()
     return merged
   }
 
@@ -373,7 +353,7 @@ export class ScanStream {
       // With enough entries buffered or requested, fetch only from the groups that are furthest
       // behind.
       const isNeeded = isEnough
-        ? isAt(boundOf(source.rest, reverse), frontier)
+        ? !isFurther(source.rest, frontier ?? source.rest, reverse)
         : bytesOf(source.entries, entryBytes) < this.#pageBytes
       if (!isNeeded) continue
       source.fetch = new Task(this.#fetch(source, source.rest))
@@ -389,7 +369,7 @@ export class ScanStream {
     if (!outcome.ok) {
       this.#failure = outcome.failure
       this.stop()
-    } else if (outcome.kind === 'scan') this.#addPage(source, rest, outcome.page, [outcome])
+    } else if (outcome.kind === 'scan') this.#addPage(source, rest, outcome)
     else this.#addMergedPage(source, rest, outcome)
     // No entry can be returned before all first pages have arrived. Until then a step only requests
     // more of them, and since it visits every source, it waits until it can request many.
@@ -430,14 +410,11 @@ export class ScanStream {
     return { ...scan, areKeysEnough, isCountEnough, entriesMax: SCAN_ENTRIES_MAX, bytesMax }
   }
 
-  #addPage(
-    source: StreamSource,
-    rest: KeySpan,
-    page: ScanPage,
-    groups: readonly ObservedGroup[]
-  ): void {
+  #addPage(source: StreamSource, rest: KeySpan, reply: CallResults[ScanKind]): void {
+    const { page } = reply
+    const groups = reply.kind === 'scan' ? [reply] : reply.groups
     const { entries, next } = withoutPrefix(page, source.prefix)
-    this.#query.onRead?.(groups)
+    this.#query.onRead?.(groups, reply)
     this.omitted += page.omitted ?? 0
     source.entries = source.entries.length === 0 ? entries : [...source.entries, ...entries]
     source.rest = restAfter(rest, next, this.#query.reverse)
@@ -446,12 +423,9 @@ export class ScanStream {
   }
 
   /** Replaces `source`, because its groups may now be elsewhere, or be cheaper to read alone. */
-  #addMergedPage(
-    source: StreamSource,
-    rest: KeySpan,
-    { page, groups, unserved }: CallResults['merged-scan']
-  ): void {
-    this.#addPage(source, rest, page, groups)
+  #addMergedPage(source: StreamSource, rest: KeySpan, reply: CallResults['merged-scan']): void {
+    this.#addPage(source, rest, reply)
+    const { page, groups, unserved } = reply
     const { prefix, entries, entriesMax } = source
     // In the usual case the scan ends with this page, and nothing needs to be planned.
     const isLast = this.#query.isOneRound || entries.length >= this.#remaining
@@ -494,53 +468,32 @@ function withoutPrefix(page: ScanPage, prefix: ScanPrefix | undefined): ScanPage
   return { entries, next: page.next?.subarray(length) }
 }
 
-function isAt(bound: Uint8Array | undefined, frontier: Frontier): boolean {
-  if (frontier.type !== 'at') return bound === undefined
-  return bound !== undefined && equalBytes(bound, frontier.bound)
-}
-
 function bytesOf(entries: readonly ScanEntry[], entryBytes = 0): number {
   let bytes = entries.length * entryBytes
   for (const { key, value } of entries) bytes += key.length + value.length
   return bytes
 }
 
-/**
- * The bound at which the scan of `rest` begins. Undefined for a reverse scan without an upper
- * bound.
- */
-export function boundOf(rest: KeySpan, reverse: boolean): Uint8Array | undefined {
-  return reverse ? rest.end : rest.start
+/** The rest of the source that is furthest behind. All keys before it have been read. */
+function frontierOf(sources: readonly StreamSource[], reverse: boolean): KeySpan | undefined {
+  let least: KeySpan | undefined
+  for (const { rest } of sources)
+    if (rest !== undefined && (least === undefined || isFurther(least, rest, reverse))) least = rest
+  return least
 }
 
-function isBefore(key: Uint8Array, bound: Uint8Array, reverse: boolean): boolean {
-  return reverse ? compareBytes(key, bound) >= 0 : compareBytes(key, bound) < 0
+/** Whether `one` begins after `other`, in scan order. */
+function isFurther(one: KeySpan, other: KeySpan, reverse: boolean): boolean {
+  if (!reverse) return compareBytes(one.start, other.start) > 0
+  return one.end !== undefined && (other.end === undefined || compareBytes(one.end, other.end) < 0)
 }
 
-function frontierOf(sources: Iterable<MergeSource>, reverse: boolean): Frontier {
-  let least: Uint8Array | undefined
-  for (const { rest } of sources) {
-    if (rest === undefined) continue
-    const bound = boundOf(rest, reverse)
-    if (bound === undefined) return { type: 'stuck' }
-    if (least === undefined || isFurther(least, bound, reverse)) least = bound
-  }
-  return least === undefined ? { type: 'end' } : { type: 'at', bound: least }
-}
-
-function isFurther(one: Uint8Array, other: Uint8Array, reverse: boolean): boolean {
-  const order = compareBytes(one, other)
-  return reverse ? order < 0 : order > 0
-}
-
-/** Counts the entries before `bound` in scan order. Without a `bound`, counts all entries. */
-function countBefore(
-  entries: readonly ScanEntry[],
-  bound: Uint8Array | undefined,
-  reverse: boolean
-): number {
-  if (bound === undefined) return entries.length
-  return indexOfFirst(entries, ({ key }) => !isBefore(key, bound, reverse))
+/** Counts the entries that precede `rest` in scan order. */
+function countBefore(entries: readonly ScanEntry[], rest: KeySpan | undefined, reverse: boolean) {
+  if (rest === undefined) return entries.length
+  const { start, end } = rest
+  if (!reverse) return indexOfFirst(entries, ({ key }) => compareBytes(key, start) >= 0)
+  return end === undefined ? 0 : indexOfFirst(entries, ({ key }) => compareBytes(key, end) < 0)
 }
 
 export function restAfter(
