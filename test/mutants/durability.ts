@@ -593,6 +593,42 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
+    id: 'M8813',
+    description: 'a get reads the tables although its key is in a memtable',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/table-gets.slow.test.ts',
+    edits: [
+      {
+        file: 'src/core/storage/leveldb/verification/verified-store.ts',
+        from: 'lastLog >= this.#compactions.manifest.logNumber',
+        to: 'lastLog === Infinity'
+      }
+    ]
+  },
+  {
+    id: 'M8814',
+    description: 'a get prefers an older table of level 0',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/table-gets.slow.test.ts',
+    edits: [
+      {
+        file: 'src/core/storage/leveldb/verification/read-verifier.ts',
+        from: '|| -number',
+        to: '|| number - 1e9'
+      }
+    ]
+  },
+  {
+    id: 'M8815',
+    description: 'the batch that begins a memtable counts as part of the one before',
+    detectedBy: 'test/unit/core/storage/leveldb/verification/table-gets.slow.test.ts',
+    edits: [
+      {
+        file: 'src/core/storage/leveldb/database/memtable-keys.ts',
+        from: 'filter.fill(0) }\n    this.#add(batch)',
+        to: 'filter.fill(0) }'
+      }
+    ]
+  },
+  {
     id: 'M8700',
     description: 'a page of an iterator is used without a check of its blocks',
     detectedBy: 'test/unit/core/storage/leveldb/verification/read-verifier.long.test.ts',

@@ -29,6 +29,11 @@ const POLICIES = {
 
 /** A node that changes more than this many bytes per ms, or 1 MB per second, counts as busy. */
 const BUSY_BYTES_PER_MS = 1_000
+/**
+ * From this rate on, LevelDB compacts by itself every few minutes, which drops overwritten rows.
+ * They are left to it until the rate has been lower for `pauseMs`.
+ */
+const STEADY_WRITES = { bytesPerMs: 100, pauseMs: 60_000 } as const
 /** A slice that takes longer has mostly waited for LevelDB's own compactions. */
 const SLICE_MS_MAX = 2_000
 /** A disk that is short of space looks for obsolete files this often. */
@@ -63,6 +68,7 @@ export class CompactionScheduler {
   #isWorking = false
   #now = 0
   #resumeAt = 0
+  #steadyUntil = Number.NEGATIVE_INFINITY
   #obsoleteCheckAt = Number.NEGATIVE_INFINITY
   #lastCheck = { at: Number.NEGATIVE_INFINITY, changedBytes: 0 }
 
@@ -100,7 +106,9 @@ export class CompactionScheduler {
     if (this.#isWorking || level === 'full') return
     const { at, changedBytes } = this.#lastCheck
     if (now - at >= (level === 'low' ? POLICIES.low : POLICIES.quiet).checkMs) {
-      const isBusy = this.stale.changedBytes - changedBytes > (now - at) * BUSY_BYTES_PER_MS
+      const bytesPerMs = (this.stale.changedBytes - changedBytes) / (now - at)
+      if (bytesPerMs > STEADY_WRITES.bytesPerMs) this.#steadyUntil = now + STEADY_WRITES.pauseMs
+      const isBusy = bytesPerMs > BUSY_BYTES_PER_MS
       this.#policy = POLICIES[level === 'low' ? 'low' : isBusy ? 'busy' : 'quiet']
       this.#lastCheck = { at: now, changedBytes: this.stale.changedBytes }
       this.#work((done) => this.#check(done))
@@ -138,8 +146,8 @@ export class CompactionScheduler {
       this.storedBytes = storedBytes
       if (this.#pass.length > 0 || storedBytes <= policy.bytesMin) return done()
       this.#addMeasured(() => {
-        // On a busy node, LevelDB's own compactions keep up with rows that are only overwritten.
-        const bytes = policy === POLICIES.busy ? stale.shrunkBytes : stale.bytes
+        const isSteady = policy !== POLICIES.low && this.#now < this.#steadyUntil
+        const bytes = isSteady ? stale.shrunkBytes : stale.bytes
         const liveBytes = Math.max(0, storedBytes - bytes)
         if (bytes > policy.bytesMin + policy.ratio * liveBytes) this.#plan(stale.take(), 0, done)
         else done()

@@ -12,8 +12,18 @@ export type Entry = readonly [key: Uint8Array, value: Uint8Array]
 /** The keys that an iterator has passed without a seek, including both bounds. */
 export type Stretch = readonly [first: Uint8Array, last: Uint8Array]
 
-/** Is told of each read before its result is used. Both methods throw DiskFault. */
+/** The result of a lookup. `value` is undefined if the key is absent. */
+export interface FoundRow {
+  readonly value: Uint8Array | undefined
+}
+
+/** Is told of each read before its result is used. All methods throw DiskFault. */
 export interface ReadChecks {
+  /**
+   * Reads `key` from verified blocks, if the tables have the write-ahead logs up to `lastLog`.
+   * Returns undefined if LevelDB must be asked.
+   */
+  findRow(key: Uint8Array, lastLog: number): FoundRow | undefined
   verifyGet(key: Uint8Array, isFound: boolean): void
   /** Gets the ascending stretches of an iterator. */
   verifyRead(stretches: readonly Stretch[], isReverse?: boolean): void

@@ -50,13 +50,24 @@ function filterBits(blocks: readonly FilteredBlock[]): Uint8Array {
   if (blocks.some(({ hashes }) => hashes === undefined)) return Uint8Array.of(0xff)
   const all = blocks.flatMap(({ hashes = [] }) => hashes)
   const bits = new Uint8Array(Math.max(8, Math.ceil((all.length * BITS_PER_KEY) / 8)))
-  for (const hash of all) {
-    for (let probe = 0; probe < PROBES; probe++) {
-      const bit = probedBit(hash, probe, bits.length)
-      bits[bit >>> 3] = (bits[bit >>> 3] as number) | (1 << (bit & 7))
-    }
-  }
+  for (const hash of all) addToFilter(bits, hash)
   return bits
+}
+
+export function addToFilter(bits: Uint8Array, hash: number): void {
+  for (let probe = 0; probe < PROBES; probe++) {
+    const bit = probedBit(hash, probe, bits.length)
+    bits[bit >>> 3] = (bits[bit >>> 3] as number) | (1 << (bit & 7))
+  }
+}
+
+/** False only if `hash` was not added to the filter that `bytes` have from `start` to `end`. */
+export function filterHas(bytes: Uint8Array, hash: number, start = 0, end = bytes.length): boolean {
+  for (let probe = 0; probe < PROBES; probe++) {
+    const bit = probedBit(hash, probe, end - start)
+    if (((bytes[start + (bit >>> 3)] as number) & (1 << (bit & 7))) === 0) return false
+  }
+  return true
 }
 
 function probedBit(hash: number, probe: number, filterBytes: number): number {
@@ -94,10 +105,6 @@ export class BloomFilters {
   mayContain(blockOffset: number, hash: number): boolean {
     const entry = this.#entryOf(blockOffset)
     const [start, end] = [fixed32At(this.contents, entry), fixed32At(this.contents, entry + 4)]
-    for (let probe = 0; probe < PROBES; probe++) {
-      const bit = probedBit(hash, probe, end - start - 1)
-      if (((this.contents[start + (bit >>> 3)] as number) & (1 << (bit & 7))) === 0) return false
-    }
-    return true
+    return filterHas(this.contents, hash, start, end - 1)
   }
 }

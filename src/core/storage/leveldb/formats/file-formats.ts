@@ -1,13 +1,11 @@
 import crc32c from 'crc-32/crc32c.js'
-import snappy from 'snappyjs'
-import { errorMessage } from '../../../../base/platform/errors.ts'
 import { ByteReader, concatBytes, equalBytes, Malformed } from '../../../../base/protocol/bytes.ts'
 import { type KeySpan, keyAfter } from '../../../../base/protocol/reads/scan.ts'
-import { fixed32At } from './little-endian.ts'
-import { hasDeclaredLength } from './snappy-length.ts'
+import { fixed32At, viewOf } from './little-endian.ts'
+import { uncompressSnappy } from './snappy.ts'
 
 // Reads as much of LevelDB's file formats as is needed to verify their checksums and to find
-// split keys. All functions throw Malformed for a damaged file.
+// keys. All functions throw Malformed for a damaged file.
 
 export interface TableFile {
   readonly number: number
@@ -56,8 +54,6 @@ export const TABLE_MAGIC: Uint8Array = Uint8Array.of(0x57, 0xfb, 0x80, 0x8b, 0x2
 /** Compression type u8 and checksum u32. */
 export const BLOCK_TRAILER_BYTES = 5
 const COMPRESSION = { none: 0, snappy: 1 } as const
-/** Snappy encodes at most 64 bytes in 3, so a block that claims a larger ratio is damaged. */
-export const SNAPPY_RATIO_MAX = 22
 
 /** The contents of a LevelDB manifest, the append-only file that lists the tables in use. */
 export class Manifest {
@@ -312,24 +308,18 @@ const wrongChecksum = (offset: number): Malformed =>
 export const isIntactBlock = (block: Uint8Array): boolean =>
   checksumOf(block.subarray(0, -4)) === fixed32At(block, block.length - 4)
 
-export function uncompressed(block: Uint8Array): Uint8Array {
+export const uncompressedLength = (block: Uint8Array): number =>
+  block.at(-BLOCK_TRAILER_BYTES) === COMPRESSION.snappy
+    ? new ByteReader(block).varint()
+    : block.length
+
+/** The result may be a part of `block` or of `space`. */
+export function uncompressed(block: Uint8Array, space?: Uint8Array): Uint8Array {
   const stored = block.subarray(0, -BLOCK_TRAILER_BYTES)
   const type = block.at(-BLOCK_TRAILER_BYTES)
   if (type === COMPRESSION.none) return stored
   if (type !== COMPRESSION.snappy) throw new Malformed(`a block has the compression type ${type}`)
-  try {
-    return snappy.uncompress(stored, SNAPPY_RATIO_MAX * stored.length)
-  } catch (error) {
-    throw new Malformed(`a block cannot be decompressed: ${errorMessage(error)}`)
-  }
-}
-
-/** Like `uncompressed`, but for a damaged block: fails wherever LevelDB would. */
-export function strictlyUncompressed(block: Uint8Array): Uint8Array {
-  const isCompressed = block.at(-BLOCK_TRAILER_BYTES) === COMPRESSION.snappy
-  if (isCompressed && !hasDeclaredLength(block.subarray(0, -BLOCK_TRAILER_BYTES)))
-    throw new Malformed('a compressed block has a wrong length')
-  return uncompressed(block)
+  return uncompressSnappy(stored, space)
 }
 
 const entryCount = (index: Uint8Array): number => viewOf(index).getUint32(index.length - 4, true)
@@ -368,6 +358,3 @@ export function unmasked(checksum: number): number {
   const rotated = checksum - 0xa282ead8
   return (rotated >>> 17) | (rotated << 15)
 }
-
-const viewOf = ({ buffer, byteOffset, length }: Uint8Array): DataView =>
-  new DataView(buffer, byteOffset, length)

@@ -2,6 +2,9 @@ import type { ByteWriter } from '../../../../base/protocol/bytes.ts'
 
 // LevelDB's fixed-width integers are little-endian, unlike those of ByteWriter and ByteReader.
 
+export const viewOf = ({ buffer, byteOffset, length }: Uint8Array): DataView =>
+  new DataView(buffer, byteOffset, length)
+
 /** Reads a u32. Bytes beyond the end count as zero. */
 export function fixed32At(bytes: Uint8Array, offset: number): number {
   const low = (bytes[offset] ?? 0) | ((bytes[offset + 1] ?? 0) << 8)

@@ -5,7 +5,6 @@ import {
   FOOTER_BYTES,
   KEY_SUFFIX_BYTES,
   type ReadFile,
-  SNAPPY_RATIO_MAX,
   TABLE_MAGIC,
   type TableFile,
   TableIndex
@@ -13,6 +12,7 @@ import {
 import { fileName } from './file-names.ts'
 import { withFileReader } from './file-reader.ts'
 import { fixed32At } from './little-endian.ts'
+import { SNAPPY_RATIO_MAX } from './snappy.ts'
 
 export interface LoadedTable {
   readonly index: TableIndex
@@ -95,6 +95,22 @@ export class BlockReader {
     for (let i = shared; i < keyBytes; i++) this.#key[i] = this.#block[shift + i] as number
     this.#keyBytes = keyBytes
     return true
+  }
+
+  /** Moves to the next entry of `key`, which has no suffix. Returns false if there is none. */
+  seek(key: Uint8Array): boolean {
+    while (this.next()) {
+      if (this.#keyBytes !== key.length + KEY_SUFFIX_BYTES) continue
+      // Neighbours differ at their ends.
+      let at = key.length - 1
+      while (at >= 0 && this.#key[at] === key[at]) at--
+      if (at < 0) return true
+    }
+    return false
+  }
+
+  get isTombstone(): boolean {
+    return this.#key[this.#keyBytes - KEY_SUFFIX_BYTES] === 0
   }
 
   /** The key with its suffix. It is overwritten by `next`. */

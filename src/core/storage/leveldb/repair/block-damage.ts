@@ -23,8 +23,8 @@ import {
   type DamagedBlock,
   KEY_SUFFIX_BYTES,
   readManifest,
-  strictlyUncompressed,
   type TableFile,
+  uncompressed,
   withoutSuffix
 } from '../formats/file-formats.ts'
 import { currentManifest, fileName } from '../formats/file-names.ts'
@@ -190,7 +190,7 @@ export function isSafeToRead(
 ): boolean {
   const manifest = readManifest(fs.readFileSync(path.join(directory, currentManifest(directory))))
   try {
-    const contents = strictlyUncompressed(block)
+    const contents = uncompressed(block)
     const count = contents.length < 4 ? 0 : fixed32At(contents, contents.length - 4)
     if (4 * (count + 1) > contents.length) return false
     if (count === 0) return true

@@ -5,21 +5,26 @@ import { compareBytes, Malformed } from '../../../../base/protocol/bytes.ts'
 import { isFileError } from '../../disk/file-errors.ts'
 import { FileReaders } from '../../disk/file-readers.ts'
 import { IntervalTree } from '../../structures/interval-tree.ts'
-import type { Stretch } from '../database/pages.ts'
+import type { FoundRow, Stretch } from '../database/pages.ts'
 import { keyHash } from '../formats/bloom-filter.ts'
 import {
   type ConfineDamage,
   type Manifest,
   type ReadFile,
   type TableFile,
-  TableIndex
+  TableIndex,
+  uncompressed,
+  uncompressedLength
 } from '../formats/file-formats.ts'
 import { fileName } from '../formats/file-names.ts'
+import { BlockReader } from '../formats/table-reader.ts'
 import { type Blocks, TableLayout } from './table-layout.ts'
 import type { TableLinks } from './table-links.ts'
 import { TableNeighbours } from './table-neighbours.ts'
 
 const BUFFER_BYTES = 256 * 1024
+/** A larger block is left to LevelDB, which decompresses several times as fast. */
+const SEARCHED_BLOCK_BYTES_MAX = 32 * 1024
 
 export interface ReadVerifierLimits {
   /** The memory for the layouts of tables. One takes about 30 KiB, and twice that for gets. */
@@ -27,8 +32,8 @@ export interface ReadVerifierLimits {
   readonly openFilesMax: number
 }
 
-/** Runs `verify`, and deals with the Malformed or the error of the file system that it throws. */
-export type Attempt = (name: string, verify: () => void) => void
+/** Runs `verify`. Deals with a Malformed or an error of the file system, and then returns false. */
+export type Attempt = (name: string, verify: () => void) => boolean
 
 interface ReadVerifierDeps extends ReadVerifierLimits {
   readonly directory: string
@@ -46,6 +51,9 @@ interface Table extends TableFile {
   isCompacted: boolean
 }
 
+/** A table whose filter allows a key in the blocks from `from` up to `to`. */
+type Candidate = readonly [table: Table, layout: TableLayout, blocks: Blocks]
+
 /**
  * Verifies the parts of the tables that a read has relied on. LevelDB does not, and one wrong bit
  * in a block, an index or a filter can hide the newest version of a key, or its tombstone.
@@ -57,6 +65,8 @@ export class ReadVerifier {
   readonly #neighbours: TableNeighbours
   readonly #layouts: LruMap<Table, TableLayout>
   readonly #files: FileReaders
+  readonly #blockReader = new BlockReader()
+  readonly #contents = new Uint8Array(SEARCHED_BLOCK_BYTES_MAX)
   readonly #buffer = new Uint8Array(BUFFER_BYTES)
 
   constructor(deps: ReadVerifierDeps) {
@@ -106,12 +116,66 @@ export class ReadVerifier {
   /** For an iterator that has passed the ascending `stretches`. */
   verifyRead(stretches: readonly Stretch[], isReverse: boolean): void {
     const [first, last] = [(stretches[0] as Stretch)[0], (stretches.at(-1) as Stretch)[1]]
-    const verify = (table: Table, parts: readonly Stretch[]): void =>
+    const verify = (table: Table, parts: readonly Stretch[]): boolean =>
       this.#deps.attempt(table.name, () => this.#verifyStretches(table, parts, isReverse))
     for (const table of this.#tables.overlapping(first, last)) verify(table, stretches)
     const neighbours = isReverse ? this.#neighbours.below(first) : this.#neighbours.above(last)
     for (const [{ number }, key] of neighbours)
       verify(this.#byNumber.get(number) as Table, [[key, key]])
+  }
+
+  /**
+   * Looks `key` up in the tables, as LevelDB would. Returns undefined if that meets a block that is
+   * large, damaged or unreadable. `verifyGet` then reports any damage.
+   */
+  findRow(key: Uint8Array): FoundRow | undefined {
+    const { attempt, manifest } = this.#deps
+    const hash = keyHash(key)
+    const candidates: Candidate[] = []
+    for (const table of this.#tables.overlapping(key)) {
+      const isRead = attempt(table.name, () => {
+        const candidate = this.#candidateIn(table, key, hash)
+        if (candidate !== undefined && !table.isCompacted) candidates.push(candidate)
+      })
+      if (!isRead) return undefined
+    }
+    // A table may have moved to another level. Those of level 0 overlap, and the newest comes first.
+    const rankOf = ([{ number }]: Candidate): number =>
+      manifest.tables.get(number)?.level || -number
+    for (const candidate of candidates.sort((a, b) => rankOf(a) - rankOf(b))) {
+      let row: FoundRow | 'none' | undefined
+      attempt(candidate[0].name, () => {
+        row = this.#search(candidate, key)
+      })
+      if (row !== 'none') return row
+    }
+    return { value: undefined }
+  }
+
+  /** The first entry of a key in a table is its newest. */
+  #search(
+    [{ peek }, layout, [from, to]]: Candidate,
+    key: Uint8Array
+  ): FoundRow | 'none' | undefined {
+    for (let block = from; block < to; block++) {
+      const [start, end] = [layout.offsets[block] as number, layout.offsets[block + 1] as number]
+      if (end - start > SEARCHED_BLOCK_BYTES_MAX) return undefined
+      const stored = peek(start, end)
+      const isIntact = stored.length === end - start && layout.isIntactBlock(block, stored)
+      if (!isIntact || uncompressedLength(stored) > SEARCHED_BLOCK_BYTES_MAX) return undefined
+      const reader = this.#blockReader.reset(uncompressed(stored, this.#contents))
+      if (reader.seek(key)) return { value: reader.isTombstone ? undefined : reader.value.slice() }
+    }
+    return 'none'
+  }
+
+  #candidateIn(table: Table, key: Uint8Array, hash: number): Candidate | undefined {
+    const known = this.#layouts.get(table)
+    const layout = known?.filters ? known : this.#loadLayout(table, true)
+    // Damage may have turned another key into this one, and the new table's filter has it.
+    if (table.isCompacted) this.#verifyBlocks(table, layout, ...layout.blocksOf(key, key))
+    const blocks = layout.blocksWith(key, hash)
+    return blocks[0] < blocks[1] ? [table, layout, blocks] : undefined
   }
 
   /**
@@ -122,18 +186,15 @@ export class ReadVerifier {
   verifyGet(key: Uint8Array, isFound: boolean): void {
     const { attempt } = this.#deps
     const hash = keyHash(key)
-    const candidates: (readonly [Table, TableLayout, Blocks])[] = []
+    const candidates: Candidate[] = []
     let blockCount = 0
     for (const table of this.#tables.overlapping(key)) {
       attempt(table.name, () => {
-        const known = this.#layouts.get(table)
-        const layout = known?.filters ? known : this.#loadLayout(table, true)
-        // Damage may have turned another key into this one, and the new table's filter has it.
-        if (table.isCompacted) this.#verifyBlocks(table, layout, ...layout.blocksOf(key, key))
-        const [from, to] = layout.blocksWith(key, hash)
-        if (from === to) return
+        const candidate = this.#candidateIn(table, key, hash)
+        if (candidate === undefined) return
+        const [, layout, [from, to]] = candidate
         if (!table.isCompacted) this.#verifyBlocks(table, layout, from, to)
-        candidates.push([table, layout, [from, to]])
+        candidates.push(candidate)
         blockCount += to - from
       })
     }

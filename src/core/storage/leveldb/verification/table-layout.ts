@@ -126,7 +126,9 @@ export class TableLayout {
   blocksOf(first: Uint8Array, last: Uint8Array): Blocks {
     const count = this.#separatorEnds.length - 1
     const firstRun = firstIndex(count, (run) => this.#compare(run, first) >= 0)
-    const lastRun = firstIndex(count, (run) => this.#compare(run, last) > 0)
+    const isPast = (run: number): boolean => this.#compare(run, last) > 0
+    // Most reads end in the run in which they begin.
+    const lastRun = firstRun === count || isPast(firstRun) ? firstRun : firstIndex(count, isPast)
     return [this.#runEnds[firstRun] as number, this.#runEnds[lastRun + 1] as number]
   }
 

@@ -12,7 +12,7 @@ import { realTimers } from '../../../../base/platform/system.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { ignoringFileErrors, isFileError } from '../../disk/file-errors.ts'
 import { StoreDamaged, StoreNeedsRestart } from '../../errors.ts'
-import type { ReadChecks, Stretch } from '../database/pages.ts'
+import type { FoundRow, ReadChecks, Stretch } from '../database/pages.ts'
 import { Manifest } from '../formats/file-formats.ts'
 import { currentManifest, fileName, LINK_PREFIX } from '../formats/file-names.ts'
 import { BlockDamage } from '../repair/block-damage.ts'
@@ -123,6 +123,10 @@ function closerOf(
 /** Passes the reads of a store to its verification, which exists only once the store is open. */
 class StoreChecks implements ReadChecks {
   verification: Verification | undefined
+
+  findRow(key: Uint8Array, lastLog: number): FoundRow | undefined {
+    return this.verification?.findRow(key, lastLog)
+  }
 
   verifyGet(key: Uint8Array, isFound: boolean): void {
     this.verification?.verifyRead(key, (reads) => reads.verifyGet(key, isFound))
@@ -236,6 +240,16 @@ class Verification implements StoreVerification {
     this.#compactions.drain()
     if (!this.isInherited) this.#endFirstRowCheck = this.#compactions.beginRowCheck()
     links.onChange = () => this.#compactions.poll()
+  }
+
+  /** As in ReadChecks. */
+  findRow(key: Uint8Array, lastLog: number): FoundRow | undefined {
+    if (lastLog >= this.#compactions.manifest.logNumber) return undefined
+    let row: FoundRow | undefined
+    this.verifyRead(key, (reads) => {
+      row = reads.findRow(key)
+    })
+    return row
   }
 
   /** Call after a read that began at the key `first`. Throws DiskFault. */

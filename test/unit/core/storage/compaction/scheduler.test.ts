@@ -144,6 +144,18 @@ test('a busy node compacts after deletes, but leaves overwritten rows to LevelDB
   expect(fixture.storedMib).toBe(1)
 })
 
+test('rows that are overwritten in slow bursts are compacted only after the last', () => {
+  const fixture = new Fixture()
+  const rows = fixture.add(1, 40)
+  for (const row of rows) {
+    fixture.replace([row], new Uint8Array(MIB))
+    fixture.run(20_000)
+  }
+  expect(fixture.compactions).toEqual([])
+  fixture.run(60_000)
+  expect(fixture.storedMib).toBe(0)
+})
+
 test('stale data from before a restart is found by comparing live and stored bytes', () => {
   const fixture = new Fixture()
   for (const row of fixture.add(1, 50).slice(10)) row.isLive = false

@@ -23,7 +23,7 @@ import {
   prefixRange,
   statePrefix
 } from '../../../../../../src/core/storage/layout/store-keys.ts'
-import { strictlyUncompressed } from '../../../../../../src/core/storage/leveldb/formats/file-formats.ts'
+import { uncompressed } from '../../../../../../src/core/storage/leveldb/formats/file-formats.ts'
 import { fixed32At } from '../../../../../../src/core/storage/leveldb/formats/little-endian.ts'
 import { BlockReader } from '../../../../../../src/core/storage/leveldb/formats/table-reader.ts'
 import { openVerifiedLevel } from '../../../../../../src/core/storage/leveldb/verification/verified-store.ts'
@@ -102,7 +102,7 @@ async function readSome(store: StateStore, rows: readonly Row[], random: Random)
 function structureOf(block: Uint8Array): string {
   const lengths: number[] = []
   try {
-    const contents = strictlyUncompressed(block)
+    const contents = uncompressed(block)
     const restarts = contents.subarray(-4 * (fixed32At(contents, contents.length - 4) + 1))
     lengths.push(...restarts)
     for (const reader = new BlockReader().reset(contents); reader.next();)
