@@ -97,7 +97,12 @@ function formatQuotas(): string {
       ['idempotency keys', '', `${perPartition(idempotencyKeysMax)}, or ${bytes}`, '60%'],
       ['backups', 'running backups', count(backupsMax), '60%'],
       ['snapshots', 'open snapshots', count(snapshotsMax), '60%'],
-      ['pessimistic locks', 'contended transactions', perPartition(PESSIMISTIC_LOCKS_MAX), '90%'],
+      [
+        'pessimistic locks',
+        'contended transactions',
+        `${count(PESSIMISTIC_LOCKS_MAX)} per log`,
+        '90%'
+      ],
       ['waiting requests', 'waits for locks or transactions', perPartition(WAITING_MAX), '90%'],
       ['watches', 'waiting polls of watches', `${count(POLLS_MAX)} per node`, '90%']
     ]

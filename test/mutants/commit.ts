@@ -234,8 +234,8 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/two-phase-commit/intents.ts',
-        from: 'for (const reader of holders.readers ?? []) return reader',
-        to: ''
+        from: 'holders?.readers?.values().find(counts)',
+        to: 'undefined'
       }
     ]
   },
@@ -251,8 +251,8 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/two-phase-commit/transactions.ts',
-        from: "(this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref",
-        to: "(keyChecks.length < 0 ? undefined : this.#blocker(writes, 'write'))?.ref"
+        from: 'if (isKeyCheck(check)) part ??=',
+        to: 'if (isKeyCheck(check) && false) part ??='
       }
     ]
   },
@@ -532,24 +532,12 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
   {
     id: 'M7809',
     description: 'the next round overtakes a write that waits',
-    detectedBy: 'test/simulation/requests/rounds.slow.test.ts',
+    detectedBy: 'test/simulation/requests/lock-table.slow.test.ts',
     edits: [
       {
         file: 'src/core/replication/writes/leader-writes.ts',
         from: 'intentWaits.onResolveProposed(command)',
         to: 'intentWaits.onWrite()'
-      }
-    ]
-  },
-  {
-    id: 'M7810',
-    description: 'two chains always abort each other',
-    detectedBy: 'test/simulation/requests/rounds.slow.test.ts',
-    edits: [
-      {
-        file: 'src/core/replication/writes/round-writes.ts',
-        from: 'rankOf(id) < rankOf(other)',
-        to: 'rankOf(id) < -Infinity'
       }
     ]
   },
@@ -628,8 +616,8 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/writes/round-writes.ts',
-        from: ': operation.chains.length === 1\n\nfunction vote',
-        to: ': true\n\nfunction vote'
+        from: '!isAlone || work.priority === undefined',
+        to: 'work.priority === undefined'
       }
     ]
   },

@@ -97,8 +97,8 @@ export const LOCK_MUTANTS: readonly Mutant[] = [
       },
       {
         file: 'src/core/replication/partition/obstacles.ts',
-        from: 'return transactions.blockerOfLock(operation)',
-        to: 'return transactions.blockerOfLock({ ...operation, isInternal: true })'
+        from: 'transactions.blockerOfLock(operation, counts)',
+        to: 'transactions.blockerOfLock({ ...operation, isInternal: true }, counts)'
       }
     ]
   },

@@ -5,8 +5,15 @@ import type { DiskFault } from '../../base/platform/disk.ts'
 import { logOf, placementOf } from '../../base/protocol/cluster/log-placement.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
-import type { GroupId, LogId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
-import { groupName } from '../../base/protocol/ids.ts'
+import {
+  type GroupId,
+  groupName,
+  groupOfPartition,
+  type LogId,
+  type NodeId,
+  type ReplicaId
+} from '../../base/protocol/ids.ts'
+import { partitionOf } from '../../base/protocol/keys/partitioning.ts'
 import type {
   ConfirmGroup,
   IndexQuery,
@@ -201,6 +208,11 @@ export class NodeReplicas implements LogDeps {
     if (replica?.hasState) return replica.raft.configuration
     const map = this.#options.map()
     return map && placementOf(map, group)
+  }
+
+  groupOf(key: Uint8Array): GroupId | undefined {
+    const partitions = this.#options.map()?.settings.partitions
+    return partitions === undefined ? undefined : groupOfPartition(partitionOf(key, partitions))
   }
 
   logIdOf(group: GroupId): LogId {

@@ -5,7 +5,7 @@ import type { CommandContext } from './keys/keys.ts'
 import { isOutOfOrder } from './sessions/predecessors.ts'
 import type { Admission, ApplyResult, StateMachine } from './state-machine.ts'
 import { BLOCKED, type Evaluation, UNDECIDABLE } from './two-phase-commit/dry-run.ts'
-import { COMMITTED } from './two-phase-commit/transactions.ts'
+import { type Blocked, COMMITTED } from './two-phase-commit/transactions.ts'
 
 export const SKIPPED: ApplyResult = { type: 'skipped' }
 
@@ -42,7 +42,10 @@ export function commitInOneEntry(
   const isEarly = withSessions.some(({ group }, i) =>
     isOutOfOrder(command, group, (admissions[i] as Admission).session)
   )
-  const result = isEarly ? BLOCKED : run(command, operation, states, contexts)
+  const outcome = isEarly ? BLOCKED : run(command, operation, states, contexts)
+  // The leader lets the command wait. The entries of version 7 abort it instead.
+  if ('by' in outcome && operation.hasOneResult) return { type: 'blocked', by: outcome.by }
+  const result = 'by' in outcome ? BLOCKED : outcome
   states[0]?.storeResult(admissions[0] as Admission, seq, result)
   // Store a result in the other partitions too. Otherwise a late PREPARE of version 6 would
   // prepare its part again, find the anchor committed, and apply the part twice.
@@ -56,17 +59,16 @@ function run(
   { parts, idempotent }: Transact,
   states: readonly StateMachine[],
   contexts: readonly CommandContext[]
-): Result {
+): Result | Blocked {
   const anchor = (states[0] as StateMachine).transactions
   const contextOf = (i: number): CommandContext => contexts[i] as CommandContext
   const before = idempotent && anchor.claim(idempotent, contextOf(0))
-  if (before !== undefined) return 'by' in before ? BLOCKED : before
+  if (before !== undefined) return before
   const evaluations: Evaluation[] = []
   for (const [i, { transactions }] of states.entries()) {
     const evaluation = transactions.evaluate(parts[i] as Part, contextOf(i))
     if (evaluation === UNDECIDABLE) continue
-    if ('why' in evaluation) return evaluation
-    if ('by' in evaluation) return BLOCKED
+    if ('why' in evaluation || 'by' in evaluation) return evaluation
     evaluations.push(evaluation)
   }
   if (evaluations.length < states.length) {

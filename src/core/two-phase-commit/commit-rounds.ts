@@ -4,6 +4,7 @@ import type { Random } from '../../base/platform/random.ts'
 import { changingLogs, logOf } from '../../base/protocol/cluster/log-placement.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import type { AbortReason } from '../../base/protocol/commands/result.ts'
+import type { Priority } from '../../base/protocol/commit/pessimistic-lock.ts'
 import { ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/commit/round.ts'
 import {
   isDigestRange,
@@ -12,6 +13,7 @@ import {
   type TransactionId
 } from '../../base/protocol/commit/transaction.ts'
 import type { LogId } from '../../base/protocol/ids.ts'
+import { originOf } from '../../base/protocol/keys/origin.ts'
 import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
 import { LOCAL_COMMIT_MS } from '../../base/protocol/timing.ts'
 import type { Transact } from '../replication/replies.ts'
@@ -129,7 +131,7 @@ export class CommitRounds {
       return void known.callbacks.push(done)
     }
     const { parts } = command.operation
-    const prepared = preparedParts(anchor, command)
+    const prepared = preparedParts(anchor, parts)
     // It gains nothing by waiting for the writer, because its check would then fail.
     const isOutdated = !arrival.hasLocks && queue.isOutdated(prepared)
     const queued = queue.add(arrival, prepared)
@@ -225,7 +227,8 @@ export class CommitRounds {
   #start(queue: RoundQueue, chains: readonly (readonly Queued[])[]): void {
     const streams = new Set<Stream>()
     for (const members of chains) {
-      const attempts = members.map((queued) => this.#plan(queued))
+      const priority = priorityOf(members)
+      const attempts = members.map((queued) => this.#plan(queued, priority))
       const chain = { attempts, weight: members.reduce((sum, { weight }) => sum + weight, 0) }
       const stream = this.#streamOf(queue, attempts, this.#isMixed(members))
       streams.add(stream)
@@ -235,10 +238,13 @@ export class CommitRounds {
     for (const stream of streams) if (stream.pause === undefined) this.#flush(stream)
   }
 
-  #plan(queued: Queued): Attempt {
-    const { anchor, command } = queued
-    const parts = preparedParts(anchor, command)
-    const local = command.operation.parts.filter((part) => !parts.includes(part))
+  #plan(queued: Queued, priority?: Priority): Attempt {
+    const given = queued.command.operation.parts
+    const all = priority
+      ? given.map((part) => ({ ...part, priority: part.priority ?? priority }))
+      : given
+    const parts = preparedParts(queued.anchor, all)
+    const local = all.filter((part) => !parts.includes(part))
     const ofGroup = this.#logsOfGroups()
     const prepared = [...Map.groupBy(parts, ({ group }) => ofGroup[group] ?? group)]
     return { queued, local, prepared, votes: [], why: undefined }
@@ -368,8 +374,9 @@ export class CommitRounds {
         this.#decline(queue, queued, why === 'blocked' ? this.#reasonOfBlocked(queued) : why)
         continue
       }
-      if (why === 'blocked') queued.blockedSince ??= now
-      const blockedMs = why === 'blocked' ? now - (queued.blockedSince ?? now) : 0
+      const time = queued.anchor.log.clock.peek()
+      if (why === 'blocked') queued.waitsSince ??= time
+      const blockedMs = time - (queued.waitsSince ?? time)
       if (why === undefined) {
         queue.setState(queued, 'preparing')
         others.push(queued)
@@ -390,7 +397,7 @@ export class CommitRounds {
     // After a conflict, its client would lock the other keys while it waits for the slow log.
     if (this.#usesSlowLog(queued)) return 'ended'
     // After that much time, the client should take pessimistic locks at once.
-    return queued.blockedSince === undefined ? 'blocked' : 'guarded'
+    return queued.waitsSince === undefined ? 'blocked' : 'guarded'
   }
 
   /** Only the anchor's log can abort a transaction: another attempt of it may have committed. */
@@ -415,8 +422,18 @@ export class CommitRounds {
   }
 }
 
-const needsOwnRound = ({ weight, blockedSince }: Queued): boolean =>
-  weight === Infinity || blockedSince !== undefined
+/** Only a round with one chain may wait for a key. */
+const needsOwnRound = ({ weight, waitsSince }: Queued): boolean =>
+  weight === Infinity || waitsSince !== undefined
+
+/** A chain is as old as its oldest member. Of equally old requests, pessimistic locks go first. */
+function priorityOf(members: readonly Queued[]): Priority | undefined {
+  let oldest: Priority | undefined
+  for (const { waitsSince: time, command } of members)
+    if (time !== undefined && time < (oldest?.time ?? Infinity))
+      oldest = { time, id: Number.MAX_SAFE_INTEGER - originOf(command) }
+  return oldest
+}
 
 /** The logs in which the attempts prepare, ascending. */
 function logsOf(attempts: readonly Attempt[]): readonly LogId[] {
@@ -427,7 +444,7 @@ function logsOf(attempts: readonly Attempt[]): readonly LogId[] {
 }
 
 /** DECIDE runs the other parts. Digests are verified while all parts hold their intents. */
-function preparedParts({ log }: Anchor, { operation: { parts } }: Transact): readonly Part[] {
+function preparedParts({ log }: Anchor, parts: readonly Part[]): readonly Part[] {
   const hasDigests = parts.some(({ checks }) => checks.some(isDigestRange))
   return hasDigests ? parts : parts.filter(({ group }) => !log.states.writes(group))
 }

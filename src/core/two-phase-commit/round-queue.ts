@@ -24,8 +24,8 @@ export interface Queued {
   keys: readonly string[]
   /** It is `pausing` before a repetition, and `deciding` once DECIDE or DECLINE is proposed. */
   state: 'waiting' | 'preparing' | 'deciding' | 'pausing' | 'ended'
-  /** When it first found a key held. */
-  blockedSince: number | undefined
+  /** The group time at which it first found a key held. That is its age; see LockTable. */
+  waitsSince: number | undefined
   /** Whether it was clear at its arrival that it cannot commit. */
   mustAbort: boolean
 }
@@ -33,6 +33,7 @@ export interface Queued {
 export interface Arrival extends Pick<Queued, 'anchor' | 'command' | 'repeatsUntil' | 'deadline'> {
   /** Others may wait for its pessimistic locks, so it must not wait for them in the queue. */
   readonly hasLocks: boolean
+  readonly waitsSince?: number | undefined
 }
 
 const NONE = [] as const
@@ -76,7 +77,7 @@ export class RoundQueue {
 
   /** `prepared` are the parts of the transaction that take intents. */
   add(arrival: Arrival, prepared: readonly Part[]): Queued {
-    const { anchor, command, repeatsUntil, deadline } = arrival
+    const { anchor, command, repeatsUntil, deadline, waitsSince } = arrival
     const { parts, idempotent } = command.operation
     const keys: string[] = []
     for (const { writes } of arrival.hasLocks ? NONE : prepared)
@@ -94,7 +95,7 @@ export class RoundQueue {
       weight: fitsRound(weight) && command.barrier === undefined ? weight : Infinity,
       keys,
       state: 'waiting',
-      blockedSince: undefined,
+      waitsSince,
       mustAbort: false
     }
     for (const key of keys) this.#writers.set(key, (this.#writers.get(key) ?? 0) + 1)

@@ -36,7 +36,9 @@ export type OutcomeCallback = (outcome: CommandOutcome) => void
 
 /** The local leader of the partition that stores a decision. */
 export interface Anchor extends Pick<Replica, 'group' | 'state' | 'submitterOf'> {
-  readonly log: Pick<Replica['log'], 'group' | 'commitMs' | 'states'>
+  readonly log: Pick<Replica['log'], 'group' | 'commitMs' | 'states'> & {
+    readonly clock: { peek(): number }
+  }
 }
 
 /** Sends a command to a group's leader, with retries, keeping the command's `session` and `seq`. */

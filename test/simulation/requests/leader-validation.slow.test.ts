@@ -2,9 +2,13 @@ import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { sectionOf } from '../../../src/base/protocol/redis/databases.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
-import { internalsOf } from '../../../src/client/calls/internals.ts'
-import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
-import { keyIn, PARTITIONS, type Program, runProgram } from '../../support/simulation/program.ts'
+import {
+  keyIn,
+  PARTITIONS,
+  type Program,
+  recordCalls,
+  runProgram
+} from '../../support/simulation/program.ts'
 import { configure } from '../changes/fixture.ts'
 import { logsOn } from '../logs/fixture.ts'
 
@@ -18,19 +22,6 @@ async function countIn(tx: Pick<Tx, 'scan'>, prefix: string): Promise<number> {
   let count = 0
   for await (const _ of tx.scan({ prefix })) count++
   return count
-}
-
-/** The calls that the client makes from now on. */
-function record(kv: KeyMesh): CallOperation[] {
-  const { context } = internalsOf(kv, '')
-  const { call } = context
-  const calls: CallOperation[] = []
-  const observed: typeof call = (operation, options, done) => {
-    calls.push(operation)
-    return call(operation, options, done)
-  }
-  Object.assign(context, { call: observed })
-  return calls
 }
 
 const leadersOf = ({ cluster }: Program) =>
@@ -141,7 +132,7 @@ describe.each([1, 2])('with %i logs', (logs) => {
   test('the keys and scans of one turn take one request for each log', async () => {
     await runProgram('requests', options, async ({ clients: [kv] }) => {
       await kv.batch(['a/1', 'a/2', '{b}1', 'c'].map((put) => ({ put, value: 1 })))
-      const calls = record(kv)
+      const calls = recordCalls(kv)
       const found = await kv.transaction(async (tx) => {
         const reads = [countIn(tx, 'a/'), countIn(tx, '{b}'), tx.get('c'), tx.getMany(['d', 'e'])]
         tx.put('f', 1)

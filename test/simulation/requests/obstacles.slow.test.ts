@@ -246,8 +246,8 @@ increment                 waits   runs    waits      waits    waits     waits   
 anchor of a batch         split   runs    split      skips    skips     skips   skips
 other write of a batch    skips   runs    skips      skips    skips     skips   skips
 single-partition commit   waits   runs    waits      waits    waits     waits   runs
-anchor within a log       waits   runs    waits      waits    waits     aborts  runs
-participant within a log  waits   runs    two-phase  waits    aborts    aborts  runs
+anchor within a log       waits   runs    waits      waits    waits     waits   runs
+participant within a log  waits   runs    two-phase  waits    waits     waits   runs
 PREPARE                   waits   runs    waits      aborts   aborts    aborts  runs
 Redis write               waits   runs    waits      waits    waits     waits   refused
 start of a sweep          waits   waits   runs       runs     runs      runs    runs

@@ -12,6 +12,7 @@ import {
   REQUEST_BOUNDS
 } from '../../../src/core/server/requests/admission-control.ts'
 import { startCluster } from '../../support/simulation/cluster.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { Connection } from '../redis/connection.ts'
 
 // Goal: pessimistic locks are granted in the order of their priority, and keep out exactly what
@@ -20,6 +21,11 @@ import { Connection } from '../redis/connection.ts'
 const KEY = utf8('k')
 const PUT = { type: 'put', key: KEY, value: KEY } as const
 const OTHER_PUT = { ...PUT, key: utf8('other') }
+
+function waitingIn({ nodes }: SimulatedCluster): number | undefined {
+  const replica = nodes[0]?.server?.nodeReplicas.get(1)
+  return replica?.log.pessimisticLocks.waitingIn(replica)
+}
 
 function start(seed: string, clients = 3) {
   const cluster = startCluster(seed, 1, 0, { replicas: 1, partitions: 1, clients })
@@ -54,7 +60,7 @@ test('a write waits only for older locks, and younger ones wait for the write', 
   expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
   expect(step('get', { kind: 'get', key: KEY, consistency: 'strong' })).toEqual(['get'])
   expect(lock('second', { time: 0, id: 2 }, { shared: [KEY] })).toEqual([])
-  expect(cluster.nodes[0]?.server?.nodeReplicas.get(1)?.pessimisticLocks.waiting).toBe(2)
+  expect(waitingIn(cluster)).toBe(2)
   expect(release(1)).toEqual(['put', 'second'])
 })
 
@@ -131,7 +137,7 @@ test('the writes that wait for locks take bounded memory, and give it back', () 
   cluster.run(250)
   expect(handler?.inFlightBytes).toBe(0)
   expect(step('put', { kind: 'mutate', operation: PUT })).toEqual([])
-  expect(cluster.nodes[0]?.server?.nodeReplicas.get(1)?.pessimisticLocks.waiting).toBe(1)
+  expect(waitingIn(cluster)).toBe(1)
   expect(release(1)).toEqual(['put'])
 })
 
@@ -143,7 +149,7 @@ test('the leader ends locks that their client renews for ever', () => {
     expect(
       cluster.nodes[0]?.server?.nodeReplicas
         .get(1)
-        ?.pessimisticLocks.blockerOf({ checks: [], writes: [PUT] })
+        ?.lockTable.blockerOf({ checks: [], writes: [PUT] })
     ).toBeDefined()
     step('', renew)
     cluster.run(1_000)

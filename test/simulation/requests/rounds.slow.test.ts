@@ -108,10 +108,10 @@ function orderCommand(digit: number): Uint8Array {
 }
 
 /** The PREPARE of a round that has no coordinator. Each key is a chain, in STOCK's partition. */
-function prepareStep(digit: number, keys: readonly string[]) {
+function prepareStep(digit: number, keys: readonly string[], priority?: Work['priority']) {
   const group = groupOfPartition(1)
   const chains = keys.map((key, i) => {
-    const parts = [{ ...adding(key), group, knownApplied: 1 }]
+    const parts = [{ ...adding(key), group, knownApplied: 1, priority }]
     return {
       seq: ROUND_SEQS + 1 + i,
       members: [{ ...idOf(9), parts, predecessors: [], refusal: undefined }]
@@ -244,12 +244,11 @@ test('a chain that meets an intent does not hold back the votes of its round', a
   await runProgram('shared', SHAPE, async (program) => {
     await callOfNode(program, prepareStep(2, [STOCK]))
     const start = program.runtime.now()
-    // At least one of the chains has a lower hash than the first, and would wait if it were alone.
-    for (const digit of [3, 4, 5, 6, 7]) {
-      const outcome = await callOfNode(program, prepareStep(digit, [STOCK, keyIn(1, `k${digit}`)]))
-      expect(outcome).toMatchObject({ result: { ballots: ['blocked', [{ results: [{}] }]] } })
-    }
-    expect(program.runtime.now() - start).toBeLessThan(200)
+    // With its priority, the first chain would wait if it were alone.
+    const step = prepareStep(3, [STOCK, keyIn(1, 'k')], { time: 1, id: 1 })
+    const outcome = await callOfNode(program, step)
+    expect(outcome).toMatchObject({ result: { ballots: ['blocked', [{ results: [{}] }]] } })
+    expect(program.runtime.now() - start).toBeLessThan(50)
   })
 })
 

@@ -1,6 +1,8 @@
 import type { KeyMesh, Runtime } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
 import { runtimeOf } from '../../../src/client/calls/runtime.ts'
 import { partitionOf } from '../../../src/client/keys/placement.ts'
+import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { openClient } from '../../../src/testing/cluster.ts'
 import { Scheduler } from '../../../src/testing/scheduler.ts'
 import { SimulatedClient } from '../../../src/testing/simulation/client.ts'
@@ -101,4 +103,17 @@ export function errorOf(call: Promise<unknown>): Promise<unknown> {
     () => 'the call succeeded',
     (error: unknown) => error
   )
+}
+
+/** The calls that the client makes from now on. */
+export function recordCalls(kv: KeyMesh): CallOperation[] {
+  const { context } = internalsOf(kv, '')
+  const { call } = context
+  const calls: CallOperation[] = []
+  const observed: typeof call = (operation, options, done) => {
+    calls.push(operation)
+    return call(operation, options, done)
+  }
+  Object.assign(context, { call: observed })
+  return calls
 }

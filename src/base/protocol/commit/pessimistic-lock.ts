@@ -5,7 +5,7 @@ import { KEY } from '../keys/operation.ts'
 import { LOG_NUMBER_MAX } from '../limits.ts'
 import { KEY_SPAN, type KeySpan } from '../reads/scan.ts'
 
-/** The most keys and ranges in one pessimistic lock. A transaction may have several in a group. */
+/** The most keys and ranges in one pessimistic lock. A transaction may have several in a log. */
 export const PESSIMISTIC_LOCK_ITEMS_MAX = 1_024
 /**
  * A pessimistic lock that is not renewed for this long is dropped. Renewals do not wait for
@@ -13,13 +13,16 @@ export const PESSIMISTIC_LOCK_ITEMS_MAX = 1_024
  */
 export const PESSIMISTIC_LOCK_TTL_MS = 2_000
 
+/** Before this cluster version, a leader may apply a set only to the partition that it is sent to. */
+export const LOG_LOCKS_SINCE = 8
+
 /** As `Request.holder`, it reads the held keys of all transactions, also of prepared ones. */
 export const ANY_HOLDER = 0
 
 /** Orders conflicting transactions: the lower `time` goes first, and then the lower `id`. */
 export type Priority = ValueOf<typeof TRANSACTION_PRIORITY>
 export const TRANSACTION_PRIORITY = struct({
-  /** The group time of the transaction's first pessimistic lock. All its attempts keep it. */
+  /** The group time at which the transaction first had to wait. All its attempts keep it. */
   time: within(varint, [0, LOG_NUMBER_MAX], (time) => `time ${time} is too large`),
   /** Random; identifies the transaction. */
   id: varint
@@ -28,7 +31,7 @@ export const TRANSACTION_PRIORITY = struct({
 export const comparePriorities = (a: Priority, b: Priority): number =>
   a.time - b.time || a.id - b.id
 
-/** Covers a set of keys and ranges of one transaction in one group. Ranges are always shared. */
+/** Covers a set of keys and ranges of one transaction in one log. Ranges are always shared. */
 export interface PessimisticLock {
   readonly shared: readonly Uint8Array[]
   readonly exclusive: readonly Uint8Array[]
@@ -67,7 +70,7 @@ const REQUESTS = {
   release: variant(2, { id: varint })
 }
 
-/** `renew` and `release` apply to all sets of the transaction in the group. */
+/** `renew` and `release` apply to all sets of the transaction in the log. */
 export type PessimisticLockRequest = UnionOf<typeof REQUESTS>
 export type PessimisticLockAcquire = Extract<PessimisticLockRequest, { type: 'acquire' }>
 export const PESSIMISTIC_LOCK_REQUEST = union(

@@ -115,7 +115,7 @@ export interface Work {
   readonly checks: readonly WorkCheck[]
   /** These must not have `ifRevision`. */
   readonly writes: readonly DataOperation[]
-  /** Set if the transaction holds pessimistic locks. */
+  /** Set if the transaction holds pessimistic locks, or is in a chain that has been blocked. */
   readonly priority?: Priority | undefined
   /**
    * Its keys count as expired only if their TTL had ended by this group time. Only the leader that

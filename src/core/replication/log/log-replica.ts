@@ -34,6 +34,8 @@ import { Replica, type ReplicaDeps, type ReplicaLog } from '../replica.ts'
 import { leaderCommand, type ReplyContent, type Responder, rejected, unknown } from '../replies.ts'
 import { GroupClock, type TrustedClock } from '../time/group-clock.ts'
 import { type LinkTimes, replicaLinks } from '../time/link-times.ts'
+import { LockTable } from '../two-phase-commit/lock-table.ts'
+import { PessimisticLocks } from '../two-phase-commit/pessimistic-locks.ts'
 import { mustDropAppend } from '../writes/disk-space.ts'
 import { LargeWrites } from '../writes/large-writes.ts'
 import { withoutEarlyLogChange } from '../writes/log-change-order.ts'
@@ -79,6 +81,8 @@ export interface LogDeps extends ReplicaDeps {
   readonly observer: ReplicaObserver | undefined
   /** The memory for RecentWrites, for each partition of the node. */
   readonly recentWriteBytes: number
+  /** Undefined until the node has a cluster map. */
+  groupOf(key: Uint8Array): GroupId | undefined
   /** Queues a message for the end of this turn. */
   send(node: NodeId, group: LogId, message: Message): void
   /** Schedules `log.advance` for the end of this turn. */
@@ -119,6 +123,8 @@ export class LogReplica implements ReplicaLog {
   readonly waits = new ApplyWaits()
   readonly clock: GroupClock
   readonly largeWrites: LargeWrites
+  readonly lockTable: LockTable
+  readonly pessimisticLocks: PessimisticLocks
   states: LogState
   isDiscarded = false
   isFull = false
@@ -168,6 +174,9 @@ export class LogReplica implements ReplicaLog {
     this.#links = replicaLinks(deps, this)
     this.clock = new GroupClock(deps.clock, deps.trusted, states.time)
     this.largeWrites = new LargeWrites(this, deps.clock)
+    const now = (): number => deps.clock.monotonic()
+    this.lockTable = new LockTable(this, deps.resolver, now)
+    this.pessimisticLocks = new PessimisticLocks(this, this.lockTable, now)
     this.#prefetcher = new EntryPrefetcher(deps.cache, () => this.#onRowsFetched())
     if (parent === undefined) this.#matchReplicas()
     else {
@@ -199,6 +208,11 @@ export class LogReplica implements ReplicaLog {
 
   get(group: GroupId): Replica | undefined {
     return this.#replicas.get(group)
+  }
+
+  replicaOf(key: Uint8Array): Replica | undefined {
+    const group = this.#deps.groupOf(key)
+    return group === undefined ? undefined : this.get(group)
   }
 
   replicas(): Iterable<Replica> {
@@ -254,6 +268,8 @@ export class LogReplica implements ReplicaLog {
 
   tick(sendsHeartbeats = false): void {
     if (this.#isSuspended) return
+    this.lockTable.tick()
+    this.pessimisticLocks.tick()
     this.#campaignEagerly()
     this.proposeDeferred()
     this.applyDeferred()
@@ -479,6 +495,8 @@ export class LogReplica implements ReplicaLog {
       this.#replicas.set(replica.group, replica)
     }
     for (const replica of replicas) replica.moveTo(this, from.#lastLeaderTerm !== 0)
+    // An expiry hold must not outlast a time in which one of its keys was in another log.
+    for (const { pessimisticLocks } of [from, this]) pessimisticLocks.endAll()
   }
 
   #proposeCommands(): void {
@@ -637,6 +655,7 @@ export class LogReplica implements ReplicaLog {
   #onApplied(entries: readonly Entry[], touched: ReadonlySet<Replica>): void {
     this.#deps.onApplied(this, entries, touched)
     for (const replica of touched) replica.onApplied()
+    this.pessimisticLocks.advance()
     this.waits.onApplied(this.states.applied.index)
   }
 
@@ -688,6 +707,7 @@ export class LogReplica implements ReplicaLog {
     this.waits.releaseCommitWaiters(false)
     this.#deps.onLogLeadershipChanged(this)
     for (const replica of this.#replicas.values()) replica.onLeadershipChanged()
+    this.pessimisticLocks.endAll()
   }
 
   #send(message: Message): void {

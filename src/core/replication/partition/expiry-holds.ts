@@ -9,7 +9,7 @@ import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import { keyText } from '../../state/rows/row-keys.ts'
 import type { HeldSet } from './claims.ts'
 import type { Proposal } from './proposals.ts'
-import type { ReplicaPort } from './replica-port.ts'
+import type { LogPort, ReplicaPort } from './replica-port.ts'
 
 /** Keeps the keys of a pessimistic lock from expiring after the group time `since`. */
 export interface ExpiryHold {
@@ -19,8 +19,13 @@ export interface ExpiryHold {
   commit: Proposal | undefined
 }
 
-interface HoldingReplica extends Pick<ReplicaPort, 'clock' | 'held'> {
+interface HoldingReplica extends Pick<ReplicaPort, 'held'> {
   tryPeek(): { peekHead(key: Uint8Array, time: number): KeyRecord | undefined } | undefined
+}
+
+interface HoldingLog extends Pick<LogPort, 'clock'> {
+  replicaOf(key: Uint8Array): HoldingReplica | undefined
+  replicas(): Iterable<HoldingReplica>
 }
 
 /** What a read does with a key whose TTL has ended, but that is held. */
@@ -37,11 +42,11 @@ export type HeldExpiry = 'show' | 'wait'
  * first. Without holds, as after a change of leader, a commit is evaluated at the current time.
  */
 export class ExpiryHolds {
-  readonly #replica: HoldingReplica
+  readonly #log: HoldingLog
   #holds: readonly ExpiryHold[] = []
 
-  constructor(replica: HoldingReplica) {
-    this.#replica = replica
+  constructor(log: HoldingLog) {
+    this.#log = log
   }
 
   /** Oldest first. The array does not change. */
@@ -56,7 +61,7 @@ export class ExpiryHolds {
    */
   begin(set: HeldSet): readonly Uint8Array[] {
     if (!this.#holds.some((hold) => hold.set === set))
-      this.#holds = [...this.#holds, { set, since: this.#replica.clock.now(), commit: undefined }]
+      this.#holds = [...this.#holds, { set, since: this.#log.clock.now(), commit: undefined }]
     const own = this.#of(set.priority)
     const [first] = own as [ExpiryHold]
     if (first.set === set) return []
@@ -105,7 +110,7 @@ export class ExpiryHolds {
   /** Call before a transaction reads `key`. It waits only for older ones, or it could deadlock. */
   overtake(key: Uint8Array, reader: Priority): void {
     const expiresAt = this.#expiryOf(key)
-    if (expiresAt === undefined || expiresAt > this.#replica.clock.peek()) return
+    if (expiresAt === undefined || expiresAt > this.#log.clock.peek()) return
     if (heldExpiryOf(this.#holds, key, expiresAt, reader.id) !== 'wait') return
     for (const { set } of keepersOf(this.#holds, key, expiresAt))
       if (comparePriorities(reader, set.priority) < 0) this.end(set.priority)
@@ -122,13 +127,9 @@ export class ExpiryHolds {
     if (this.#holds.some(isDone)) this.#remove(isDone)
   }
 
-  clear(): void {
-    this.#holds = []
-  }
-
   #remove(isRemoved: (hold: ExpiryHold) => boolean): void {
     this.#holds = this.#holds.filter((hold) => !isRemoved(hold))
-    this.#replica.held.release('expiry')
+    for (const { held } of this.#log.replicas()) held.release('expiry')
   }
 
   #of({ id }: Priority): readonly ExpiryHold[] {
@@ -136,7 +137,8 @@ export class ExpiryHolds {
   }
 
   #expiryOf(key: Uint8Array): number | undefined {
-    return resultUnlessDamaged(() => this.#replica.tryPeek()?.peekHead(key, 0))?.expiresAt
+    const view = this.#log.replicaOf(key)?.tryPeek()
+    return resultUnlessDamaged(() => view?.peekHead(key, 0))?.expiresAt
   }
 }
 

@@ -3,7 +3,7 @@ import type { Work } from '../../../base/protocol/commit/transaction.ts'
 import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import { keyText } from '../../state/rows/row-keys.ts'
 
-/** The keys and ranges that a pessimistic lock or a command uses in one group, as `keyText`. */
+/** The keys and ranges that a pessimistic lock or a command uses, as `keyText`. */
 export class Footprint {
   readonly read: ReadonlySet<string>
   readonly written: ReadonlySet<string>
@@ -18,6 +18,11 @@ export class Footprint {
   /** Whether one of the two writes what the other uses. */
   conflictsWith(other: Footprint): boolean {
     return this.#isWrittenBy(other) || other.#isWrittenBy(this)
+  }
+
+  *keys(): Iterable<string> {
+    yield* this.read
+    yield* this.written
   }
 
   uses(key: string): boolean {
@@ -40,12 +45,16 @@ function intersect(a: ReadonlySet<string>, b: ReadonlySet<string>): boolean {
   return false
 }
 
-export function footprintOf({ checks, writes }: Work): Footprint {
+export function footprintOf(works: readonly Work[]): Footprint {
   const shared: Uint8Array[] = []
+  const exclusive: Uint8Array[] = []
   const spans: KeySpan[] = []
-  for (const check of checks) {
-    if (check.type === 'range') spans.push(check)
-    else if (check.type !== 'lock') shared.push(check.key)
+  for (const { checks, writes } of works) {
+    for (const { key } of writes) exclusive.push(key)
+    for (const check of checks) {
+      if (check.type === 'range') spans.push(check)
+      else if (check.type !== 'lock') shared.push(check.key)
+    }
   }
-  return new Footprint({ shared, exclusive: writes.map(({ key }) => key), spans })
+  return new Footprint({ shared, exclusive, spans })
 }

@@ -1,3 +1,4 @@
+import type { Command } from '../../../base/protocol/commands/command.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Index, Term } from '../../raft/types.ts'
 import {
@@ -61,6 +62,10 @@ export class Proposal {
       else for (const { key } of own) written.keys.add(keyText(key))
     }
     return written.keys
+  }
+
+  get commands(): readonly Command[] {
+    return this.#items.map(({ write }) => (write as Write).command)
   }
 
   get size(): number {

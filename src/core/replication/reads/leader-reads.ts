@@ -14,7 +14,7 @@ import {
   type ReadObstacle,
   type ReadView
 } from '../partition/read-view.ts'
-import type { ReplicaPort } from '../partition/replica-port.ts'
+import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
 import { ok, type ReplyContent, type Responder } from '../replies.ts'
 import type { IntentWaits } from '../two-phase-commit/intent-waits.ts'
 import type { ReadIndex } from './read-index.ts'
@@ -22,7 +22,9 @@ import type { ReadIndex } from './read-index.ts'
 interface LeaderReplica extends ReplicaPort {
   readonly intentWaits: IntentWaits
   readonly expiryHolds: ExpiryHolds
-  readonly pessimisticLocks: { beforeRead(key: Uint8Array, holder: number): void }
+  readonly log: LogPort & {
+    readonly pessimisticLocks: { beforeRead(key: Uint8Array, holder: number): void }
+  }
   readonly writes: { commitTime(responder: Responder): void }
   tryRead(): ReadView | undefined
   awaitView(request: HeldRequest): void
@@ -121,7 +123,7 @@ export class LeaderReads {
 
   #serve(view: ReadView, key: Uint8Array, responder: KeyResponder): void {
     const { holder } = responder
-    if (holder !== undefined) this.#replica.pessimisticLocks.beforeRead(key, holder)
+    if (holder !== undefined) this.#replica.log.pessimisticLocks.beforeRead(key, holder)
     const read = view.get(key, holder)
     const absentSince = read === undefined || isObstacle(read) ? view.absentSince(key) : 0
     const source = { key, applied: view.applied, absentSince }

@@ -56,10 +56,8 @@ function stepOf({ log }: WrittenReplica, batched: BatchedWrite, write: Write): S
   const replica = log.get(batched.group)
   if (replica === undefined) return undefined
   const { barrier } = write.command
-  const obstacle = obstacleOf(replica, { operation, work: workOf(batched), barrier })
-  const isEnding =
-    obstacle?.type === 'intent' && replica.intentWaits.canFollow(obstacle.ref, write.responder)
-  if (obstacle !== undefined && !isEnding) return undefined
+  const access = { operation, work: workOf(batched), barrier, followsResolves: true } as const
+  if (obstacleOf(replica, access) !== undefined) return undefined
   const command = { ...write.command, operation }
   const bytes = write.bytes.subarray(0, operationBytes(operation))
   if (replica.writes.refusalOf({ command, bytes }) !== undefined) return undefined

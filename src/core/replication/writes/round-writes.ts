@@ -1,4 +1,4 @@
-import { assert } from '../../../base/platform/assert.ts'
+import { assert, unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import {
   type Command,
@@ -13,14 +13,9 @@ import {
   type RoundStep,
   type RoundStepOf
 } from '../../../base/protocol/commit/round-steps.ts'
-import {
-  keysOfWork,
-  type Part,
-  type TransactionId
-} from '../../../base/protocol/commit/transaction.ts'
-import { originOf } from '../../../base/protocol/keys/origin.ts'
+import type { Part } from '../../../base/protocol/commit/transaction.ts'
 import { BLOCKED } from '../../state/two-phase-commit/dry-run.ts'
-import { type Obstacle, obstacleOf } from '../partition/obstacles.ts'
+import { obstacleOf } from '../partition/obstacles.ts'
 import type { Write } from '../partition/write.ts'
 import { commandReply, lookupResult, resultReply } from '../replies.ts'
 import type { WrittenReplica } from './leader-writes.ts'
@@ -89,7 +84,7 @@ function vote(target: WrittenReplica, poll: Poll): void {
           continue
         }
         const step = { replica, command: commandOf(poll, seq, { ...member, parts: [work] }) }
-        const refusal = refusalOf(step, work, member, poll)
+        const refusal = refusalOf(step, work, poll)
         if (refusal === STOPPED) return
         if (refusal === undefined) steps.push(step)
         else refusals.set(member, refusal)
@@ -103,6 +98,10 @@ function vote(target: WrittenReplica, poll: Poll): void {
   const checked = isRewritten ? rewritten(target, poll, refusals) : write
   const proposal = target.log.add(target.writes, write.responder, checked)
   for (const { replica, command } of steps) replica.writes.onProposed(command, proposal)
+  const [chain] = operation.chains
+  const priority = chain?.members[0]?.parts[0]?.priority
+  if (chain && priority && operation.type === 'prepare-round')
+    target.lockTable.onPrepare({ session: write.command.session, seq: chain.seq }, priority)
 }
 
 /** Checks the stamped ranges of a member, behind the `earlier` parts of the same command. */
@@ -114,12 +113,8 @@ function objectionTo(
 ): AbortReason | undefined {
   const checks = stampedRangesOf(parts)
   if (checks.length === 0) return undefined
-  if (operation.type === 'prepare-round') {
-    // Overlapping range intents could keep a split or a waiting write out for ever.
-    const isReserved = ({ intentWaits }: WrittenReplica) =>
-      intentWaits.count > 0 && intentWaits.rejectionOf({ checks, writes: NONE })
-    if (log.awaitsSplit || Iterator.from(log.replicas()).some(isReserved)) return 'blocked'
-  }
+  // Overlapping range intents could keep a split out for ever.
+  if (operation.type === 'prepare-round' && log.awaitsSplit) return 'blocked'
   return objectionToRanges(log, checks, write.command.barrier, earlier)
 }
 
@@ -137,82 +132,61 @@ const withChains = (operation: Voting, chains: readonly Chain[]): Voting =>
 function refusalOf(
   { replica, command }: Step,
   work: Part,
-  member: Member,
   poll: Poll
 ): AbortReason | typeof STOPPED | undefined {
-  const {
-    write,
-    operation: { chains }
-  } = poll
+  const { write } = poll
+  const { chains } = poll.operation
   const { operation, barrier } = command
-  const { responder } = write
+  const { lockTable } = replica
   const isAlone = chains.length === 1
   replica.intentWaits.onWrite()
   const bytes = write.bytes.subarray(0, operationBytes(operation))
-  const reply =
-    replica.writes.refusalOf({ command, bytes }) ??
-    (operation.type === 'prepare-round' ? replica.intentWaits.rejectionOf(work) : undefined)
+  const reply = replica.writes.refusalOf({ command, bytes })
   if (reply?.code === 'not_leader' || (reply && isAlone && chains[0]?.members.length === 1)) {
-    responder.respond(reply)
+    write.responder.respond(reply)
     return STOPPED
   }
   if (reply !== undefined)
     return !isAlone ? 'blocked' : reply.code === 'overloaded' ? reply.code : 'ended'
-  const obstacle = obstacleOf(replica, { operation, work, barrier })
-  if (obstacle?.type === 'pessimistic-lock') {
-    probe('replication: a pessimistic lock stops a member of a round')
-    // A repetition is of no use if the lock's holder will write a key that the member has read.
-    const isFutile = replica.pessimisticLocks.blockerOf({ ...work, writes: NONE }) !== undefined
-    return isFutile || replica.intentWaits.isStarving(member) ? 'guarded' : 'blocked'
+  if (operation.type === 'prepare-round' && lockTable.overtakes(work)) return 'blocked'
+  const obstacle = obstacleOf(replica, { operation, work, barrier, followsResolves: true })
+  switch (obstacle?.type) {
+    case 'chunks':
+    case 'backup':
+      if (obstacle.type === 'chunks' && !isAlone) return 'blocked'
+      replica.held.hold(obstacle, write)
+      return STOPPED
+    // The state machine aborts the part at a barrier.
+    case 'barrier':
+    case 'expiry':
+      return undefined
+    case 'pessimistic-lock':
+      probe('replication: a pessimistic lock stops a member of a round')
+      // A repetition is of no use if the lock's holder will write a key that the member has read.
+      return lockTable.blockerOf({ ...work, writes: NONE }) ? 'guarded' : 'blocked'
+    // It also aborts a part that meets an intent and does not wait.
+    case 'intent':
+    case undefined: {
+      if (!isAlone || work.priority === undefined) return undefined
+      const ref = obstacle?.ref ?? lockTable.preparingAhead(work)
+      if (ref === undefined || !lockTable.mayRoundWait(replica, work, ref)) return undefined
+      probe('replication: a round waits for a younger one')
+      lockTable.waitForIntent(replica, ref, write)
+      return STOPPED
+    }
+    default:
+      return unreachable(obstacle)
   }
-  if (obstacle === undefined) return undefined
-  if (!waitsFor(obstacle, replica, command, poll)) {
-    if (obstacle.type === 'chunks') return 'blocked'
-    const { transactions } = replica.state
-    const meetsReaders =
-      obstacle.type === 'intent' && !keysOfWork(work).some((key) => transactions.intentOn(key))
-    return meetsReaders && replica.intentWaits.isStarving(member) ? 'guarded' : undefined
-  }
-  if (obstacle.type === 'intent') replica.intentWaits.waitToWrite(obstacle.ref, write)
-  else replica.held.hold(obstacle, write)
-  return STOPPED
 }
-
-/** The state machine aborts a part that meets any other obstacle. */
-function waitsFor(
-  obstacle: Obstacle,
-  replica: WrittenReplica,
-  chain: TransactionId,
-  { write, operation }: Poll
-): boolean {
-  if (obstacle.type === 'backup') return true
-  if (!mayWait(operation)) return false
-  if (obstacle.type !== 'intent') return obstacle.type === 'chunks'
-  const { ref } = obstacle
-  const { intentWaits } = replica
-  return (
-    outranks(chain, ref) &&
-    intentWaits.isYoungChain(ref) &&
-    !intentWaits.canFollow(ref, write.responder)
-  )
-}
-
-/**
- * Two chains that meet each other's intents would be aborted again and again. So the one with the
- * lower hash of its id waits, which cannot deadlock.
- */
-const outranks = (id: TransactionId, other: TransactionId): boolean => rankOf(id) < rankOf(other)
-
-const rankOf = (id: TransactionId): number => Math.imul(originOf(id), 0x9e37_79b1)
 
 /** Adds the refusals, and expiry times, which hold only for the entry that is proposed now. */
 function rewritten(
-  { log }: WrittenReplica,
+  { lockTable }: WrittenReplica,
   { write, operation }: Poll,
   refusals: ReadonlyMap<Member, AbortReason>
 ): Write {
   const timed = (part: Part): Part =>
-    part.priority ? { ...part, expiryTime: log.get(part.group)?.expiryHolds.timeFor(part) } : part
+    part.priority ? { ...part, expiryTime: lockTable.expiryHolds.timeFor(part) } : part
   const chains = operation.chains.map(
     ({ seq, members }): Chain => ({
       seq,

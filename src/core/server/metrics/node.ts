@@ -67,7 +67,7 @@ const LOCK_METRICS: readonly Metric<MetricsSource>[] = [
   replicaSum(
     'keymesh_lock_waiting',
     'Requests on this node that are waiting for a lock to be granted.',
-    ({ lockWaits, pessimisticLocks }) => lockWaits.count + pessimisticLocks.waiting
+    (replica) => replica.lockWaits.count + replica.log.pessimisticLocks.waitingIn(replica)
   ),
   counter(
     'keymesh_lock_grants_total',

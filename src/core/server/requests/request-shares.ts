@@ -181,7 +181,7 @@ export class RequestShares {
     if (!hasShare(active.request, replica)) return true
     const request = decodeOrReject(active.request.body, PESSIMISTIC_LOCK_REQUEST.decode, active)
     if (request === undefined) return false
-    if (request.type !== 'acquire' || replica.pessimisticLocks.find(request) !== undefined)
+    if (request.type !== 'acquire' || replica.log.pessimisticLocks.find(replica.group, request))
       return true
     return this.#grant(active, [this.#tablesOf(replica).pessimisticLockDemand(active.bytes)])
   }

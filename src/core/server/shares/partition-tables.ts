@@ -110,7 +110,8 @@ export class PartitionTables {
     const countOf = (size: number): number =>
       Math.max(1, entriesFor(size, PESSIMISTIC_LOCK_BYTES_MAX, PESSIMISTIC_LOCKS_MAX))
     const held = new Holdings()
-    for (const set of this.#replica.pessimisticLocks.all)
+    const { log, group } = this.#replica
+    for (const set of log.pessimisticLocks.receivedBy(group))
       held.add(set.principal, countOf(set.bytes))
     const usage = this.#usage('pessimistic locks', PESSIMISTIC_LOCKS_MAX, held.total, [held])
     return { usage, count: countOf(bytes) }

@@ -3,7 +3,6 @@ import { TransientMap } from '../../../base/platform/transient-map.ts'
 import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/protocol/bytes.ts'
 import type { LockName } from '../../../base/protocol/commands/lock.ts'
 import { VOTE, type Vote } from '../../../base/protocol/commands/result.ts'
-import type { PessimisticLock } from '../../../base/protocol/commit/pessimistic-lock.ts'
 import {
   type AnchoredTransaction,
   TRANSACTION_ID,
@@ -96,6 +95,10 @@ export interface PreparedPart {
   readonly members?: readonly PreparedMember[] | undefined
 }
 
+/** Selects the parts that count as blockers. */
+export type PartFilter = (part: PreparedPart) => boolean
+const ANY_PART: PartFilter = () => true
+
 export type PreparedMember = ValueOf<typeof MEMBERS>[number]
 const MEMBERS = list(
   ROUND_MEMBERS_MAX,
@@ -177,9 +180,10 @@ export class PreparedParts {
   }
 
   /** A prepared transaction that has scanned `key` in all partitions of the log. */
-  scannerOf(key: Uint8Array): PreparedPart | undefined {
+  scannerOf(key: Uint8Array, counts = ANY_PART): PreparedPart | undefined {
     for (const part of this.#ofLog.keys())
-      if (part.ranges?.some((span) => span.isOfLog && isWithin(key, span))) return part
+      if (part.ranges?.some((span) => span.isOfLog && isWithin(key, span)) && counts(part))
+        return part
     return undefined
   }
 
@@ -231,49 +235,37 @@ export class PreparedParts {
   }
 
   /** A prepared transaction that blocks the given kind of access to `key`, if there is any. */
-  blockerOf(key: Uint8Array, access: 'read' | 'write'): PreparedPart | undefined {
+  blockerOf(
+    key: Uint8Array,
+    access: 'read' | 'write',
+    counts = ANY_PART
+  ): PreparedPart | undefined {
     if (access === 'write' && this.#withRanges.size > 0) {
       for (const part of this.#withRanges) {
-        if (part.ranges?.some((span) => isWithin(key, span))) return part
+        if (part.ranges?.some((span) => isWithin(key, span)) && counts(part)) return part
       }
     }
-    const scanner = access === 'write' && this.#ofLog.size > 0 ? this.scannerOf(key) : undefined
+    const scanner =
+      access === 'write' && this.#ofLog.size > 0 ? this.scannerOf(key, counts) : undefined
     if (scanner !== undefined || this.#holders.size === 0) return scanner
     const holders = this.#holders.get(keyText(key))
-    if (holders === undefined) return undefined
-    if (access === 'read' || holders.intent !== undefined) return holders.intent?.part
-    for (const reader of holders.readers ?? []) return reader
-    return undefined
-  }
-
-  blockerOfPessimisticLock(
-    { shared, exclusive, spans }: PessimisticLock,
-    isDecided: (part: PreparedPart) => boolean
-  ): PreparedPart | undefined {
-    if (this.isEmpty) return undefined
-    const blockerOf = (key: Uint8Array, access: 'read' | 'write'): PreparedPart | undefined => {
-      const part = this.blockerOf(key, access)
-      return part && part === this.intentOn(key)?.part && isDecided(part) ? undefined : part
-    }
-    let part = this.writerIn(spans)
-    for (const key of shared) part ??= blockerOf(key, 'read')
-    for (const key of exclusive) part ??= blockerOf(key, 'write')
-    return part
+    const writer = holders?.intent?.part
+    if (writer !== undefined) return counts(writer) ? writer : undefined
+    return access === 'write' ? holders?.readers?.values().find(counts) : undefined
   }
 
   /** A prepared transaction that has an intent in one of the spans. */
-  writerIn(spans: readonly KeySpan[]): PreparedPart | undefined {
+  writerIn(spans: readonly KeySpan[], counts = ANY_PART): PreparedPart | undefined {
     if (spans.length === 0) return undefined
     const isConflict = ({ type, key }: Hold): boolean =>
       type === 'write' && spans.some((span) => isWithin(key, span))
-    return this.#parts.values().find(({ holds }) => holds.some(isConflict))
+    return this.#parts.values().find((part) => part.holds.some(isConflict) && counts(part))
   }
 
   /** A prepared transaction that must be resolved before `lock` can be released or expire. */
-  partRelyingOn(lock: LockName): PreparedPart | undefined {
+  partRelyingOn(lock: LockName, counts = ANY_PART): PreparedPart | undefined {
     if (this.#holders.size === 0) return undefined
-    for (const reader of this.#holders.get(lockText(lock))?.readers ?? []) return reader
-    return undefined
+    return this.#holders.get(lockText(lock))?.readers?.values().find(counts)
   }
 
   /** The part's holds must be distinct and must not conflict with other parts. */

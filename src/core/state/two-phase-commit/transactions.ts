@@ -44,6 +44,7 @@ import {
   type HeldKey,
   type Intent,
   type LogRanges,
+  type PartFilter,
   type PreparedMember,
   type PreparedPart,
   PreparedParts
@@ -219,27 +220,29 @@ export class Transactions {
   }
 
   /** The prepared transaction that blocks this work. Pessimistic locks are checked separately. */
-  blockerOfWork({ checks, writes }: Work): AnchoredTransaction | undefined {
+  blockerOfWork({ checks, writes }: Work, counts?: PartFilter): AnchoredTransaction | undefined {
     if (this.#prepared.isEmpty) return undefined
-    const writer = this.#prepared.writerIn(checks.filter(isRangeCheck))
-    if (writer !== undefined) return writer.ref
-    const keyChecks = checks.filter(isKeyCheck)
-    return (this.#blocker(keyChecks, 'read') ?? this.#blocker(writes, 'write'))?.ref
+    let part = this.#prepared.writerIn(checks.filter(isRangeCheck), counts)
+    for (const check of checks)
+      if (isKeyCheck(check)) part ??= this.#prepared.blockerOf(check.key, 'read', counts)
+    for (const { key } of writes) part ??= this.#prepared.blockerOf(key, 'write', counts)
+    return part?.ref
   }
 
-  /**
-   * A prepared transaction that conflicts with a pessimistic lock. Intents of decided ones do not.
-   */
   blockerOfPessimisticLock(
-    wanted: PessimisticLock,
-    isDecided: (part: PreparedPart) => boolean
+    { shared, exclusive, spans }: PessimisticLock,
+    counts: PartFilter
   ): AnchoredTransaction | undefined {
-    return this.#prepared.blockerOfPessimisticLock(wanted, isDecided)?.ref
+    if (this.#prepared.isEmpty) return undefined
+    let part = this.#prepared.writerIn(spans, counts)
+    for (const key of shared) part ??= this.#prepared.blockerOf(key, 'read', counts)
+    for (const key of exclusive) part ??= this.#prepared.blockerOf(key, 'write', counts)
+    return part?.ref
   }
 
   /** The transaction that must be resolved before `lock` can be released or expire. */
-  blockerOfLock(lock: LockName): AnchoredTransaction | undefined {
-    return this.#prepared.partRelyingOn(lock)?.ref
+  blockerOfLock(lock: LockName, counts?: PartFilter): AnchoredTransaction | undefined {
+    return this.#prepared.partRelyingOn(lock, counts)?.ref
   }
 
   /** Commits a single-group transaction in one phase. */
@@ -546,17 +549,6 @@ export class Transactions {
       if (holder !== undefined && this.#leases.hasEnded(this.read(key, time, 'head'))) return holder
       if (holder === undefined || this.#keys.read(key, time, 'head') !== undefined) continue
       if (this.read(key, time, 'head') !== undefined) return holder
-    }
-    return undefined
-  }
-
-  #blocker(
-    items: readonly { readonly key: Uint8Array }[],
-    context: 'read' | 'write'
-  ): PreparedPart | undefined {
-    for (const { key } of items) {
-      const blocker = this.#prepared.blockerOf(key, context)
-      if (blocker !== undefined) return blocker
     }
     return undefined
   }

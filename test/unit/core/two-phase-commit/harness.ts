@@ -259,7 +259,7 @@ export class Harness {
     return {
       group,
       state,
-      log: { group, states, commitMs: 0 },
+      log: { group, states, commitMs: 0, clock: { peek: () => 1_000 + Math.floor(this.#sim.now) } },
       submitterOf:
         () =>
         ({ command, responder }) => {

@@ -72,7 +72,7 @@ test('a late copy of a forgotten transaction is not reported as pending', () => 
     group: 1,
     state: harness.group(1),
     log: { group: 1, states: { writes: (group: number) => group === 1 } },
-    pessimisticLocks: { hasDelayed: () => false },
+    lockTable: { priorityOf: () => undefined },
     writes
   } as unknown as Replica
   const command = transfer(1, [1, 2])

@@ -35,7 +35,7 @@ class Group {
       tryRead: () => view,
       expiryPause: { stops: () => false },
       writePause: { stops: () => false },
-      pessimisticLocks: { leasedWorkOf: () => undefined },
+      lockTable: { sets: { size: 0 } },
       expiryHolds: { keeps: () => false },
       log: { isCurrent: true },
       clock: { peek: () => NOW },

@@ -4,11 +4,17 @@ import { encodeCommand, type Operation } from '../../../../../src/base/protocol/
 import type { AnchoredTransaction } from '../../../../../src/base/protocol/commit/transaction.ts'
 import type { KeyRecord } from '../../../../../src/base/protocol/keys/record.ts'
 import { HeldRequests } from '../../../../../src/core/replication/partition/held-requests.ts'
-import type { TransactionStatus } from '../../../../../src/core/replication/partition/intent-resolver.ts'
+import type {
+  IntentResolver,
+  TransactionStatus
+} from '../../../../../src/core/replication/partition/intent-resolver.ts'
 import type { ReplyContent, Responder } from '../../../../../src/core/replication/replies.ts'
 import { IntentWaits } from '../../../../../src/core/replication/two-phase-commit/intent-waits.ts'
+import {
+  type LockedLog,
+  LockTable
+} from '../../../../../src/core/replication/two-phase-commit/lock-table.ts'
 import { encodeBody } from '../../../../../src/core/state/log/log-entry.ts'
-import { LogState } from '../../../../../src/core/state/log-state.ts'
 import { loadSavedState, NO_ROWS } from '../../../../../src/core/state/saved-state/meta.ts'
 import { StateMachine } from '../../../../../src/core/state/state-machine.ts'
 import { MapTable, SESSION } from '../../../../support/state/fixture.ts'
@@ -31,21 +37,27 @@ class Fixture {
   readonly pushed: number[] = []
   readonly log: string[] = []
   readonly held = new HeldRequests(1, () => this.now)
+  readonly #resolver: IntentResolver = {
+    pushAfterMs: 2_000,
+    queryStatus: (ref, onStatus) => void this.queries.push({ ref, onStatus }),
+    push: ({ seq }) => void this.pushed.push(seq)
+  }
+  readonly #log = {
+    clock: { peek: () => 0 },
+    commitMs: 0,
+    replicas: () => [],
+    proposeDeferred() {}
+  }
   readonly replica = {
     group: 1,
     isLeader: true,
     state: this.state,
     held: this.held,
-    clock: { peek: () => 0 },
-    log: { states: new LogState(this.state), proposeDeferred() {}, get: () => undefined }
+    lockTable: new LockTable(this.#log as unknown as LockedLog, this.#resolver, () => this.now)
   }
   readonly intentWaits = new IntentWaits(
-    this.replica,
-    {
-      pushAfterMs: 2_000,
-      queryStatus: (ref, onStatus) => void this.queries.push({ ref, onStatus }),
-      push: ({ seq }) => void this.pushed.push(seq)
-    },
+    this.replica as ConstructorParameters<typeof IntentWaits>[0],
+    this.#resolver,
     () => this.now
   )
 
