@@ -26,10 +26,13 @@ export class ClusterSource implements AttemptSource {
   readonly #retryLoop: TransactionRetries
   readonly #controller: AbortController
   readonly #reads = new Map<string, Promise<ReadKey>>()
+  /** It ignores a later upgrade, because no stamp would cover the pages that a scan has by then. */
+  readonly #scansByLog: boolean
 
   constructor(retryLoop: TransactionRetries, controller: AbortController) {
     this.#retryLoop = retryLoop
     this.#controller = controller
+    this.#scansByLog = mapWithLogReads(retryLoop.context) !== undefined
   }
 
   get context(): CallContext {
@@ -57,8 +60,7 @@ export class ClusterSource implements AttemptSource {
     const { timeoutMs } = loop.options
     const deadline = context.clock.monotonic() + loop.remainingMs
     await resultOf(loop.beforeScan(scan))
-    const map = mapWithLogReads(context)
-    scan.byLog ??= map && new LogScan(loop, map)
+    if (this.#scansByLog) scan.byLog ??= context.map && new LogScan(loop, context.map)
     const stored = { ...query, holder: loop.holder }
     const options = { timeoutMs, deadline, signal, decode: (entry: StreamEntry) => entry }
     yield* iterateScan(scan.byLog?.context ?? context, stored, options)
