@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
 import { CLIENT_REPORT } from '../../../src/base/protocol/access/client-report.ts'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
@@ -12,6 +13,8 @@ import { publicKeyOf, sha256 } from '../../../src/client/auth/cryptography.ts'
 import { formatToken } from '../../../src/client/auth/token.ts'
 import { createCallContext } from '../../../src/client/operations/call-context.ts'
 import type { LockOutcome } from '../../../src/client/operations/locks/lock-renewal.ts'
+import { readAll } from '../../../src/client/operations/transactions/read-keys.ts'
+import { TransactionRetries } from '../../../src/client/operations/transactions/transaction-retries.ts'
 import { openWatch } from '../../../src/client/operations/watches/open-watch.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import type { NodeServer } from '../../../src/core/server/node.ts'
@@ -349,6 +352,21 @@ test('the audit log has logins, writes, refusals and changes, and can be require
     caller?.authorize({ call: 'transaction', category: 'read', needs: [range('a'), ...others] })
   }
   expect(secured.audit.filter(({ address }) => address === 'repeats')).toHaveLength(3)
+})
+
+test('a forbidden read of a transaction fails no other read of its turn', () => {
+  const secured = new SecuredCluster('forbidden read', { logs: 1 }).enable()
+  const context = createCallContext(secured.connect('ada'))
+  secured.cluster.run(1_000)
+  const loop = new TransactionRetries(context, { timeoutMs: 5_000 })
+  const codes: Record<string, string> = {}
+  for (const key of ['ada/a', 'bob/a', 'ada/b']) {
+    spawn(readAll(loop, { keys: [utf8(key)], consistency: 'strong' }), (read) => {
+      codes[key] = read.ok ? 'ok' : read.failure.code
+    })
+  }
+  secured.cluster.run(1_000)
+  expect(codes).toEqual({ 'ada/a': 'ok', 'bob/a': 'forbidden', 'ada/b': 'ok' })
 })
 
 test('a forbidden watch fails before it starts', () => {

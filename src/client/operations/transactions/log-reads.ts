@@ -4,7 +4,6 @@ import {
   type LogRead,
   type LogScan
 } from '../../../base/protocol/commit/log-read.ts'
-import type { WorkCheck } from '../../../base/protocol/commit/transaction.ts'
 import type { OrFailure } from '../../../base/protocol/errors.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
@@ -55,7 +54,8 @@ export class LogReads {
   }
 
   /** `group` is a partition of `log`. The keys and scans must fit one request by themselves. */
-  read(log: LogId, group: GroupId, { keys = NONE, scans = NONE }: Partial<LogRead>) {
+  *read(log: LogId, group: GroupId, query: Partial<LogRead>): Coroutine<LogPart> {
+    const { keys = NONE, scans = NONE } = query
     const keyBytes = totalBytes(keys)
     let batch = this.#open.get(log)
     const fits =
@@ -69,14 +69,18 @@ export class LogReads {
     batch.keys.push(...keys)
     batch.scans.push(...scans)
     batch.keyBytes += keyBytes
-    return suspend<LogPart>((done) => {
-      callers.push((reply) => done(reply.ok ? { ok: true, reply, firstKey, firstScan } : reply))
-    })
+    const reply = yield* suspend<CallOutcome<'log-read'>>((done) => void callers.push(done))
+    if (reply.ok) return { ok: true, reply, firstKey, firstScan }
+    if (reply.failure.code !== 'forbidden' || callers.length === 1) return reply
+    // Only another read may be forbidden, and a callback can catch that error.
+    const own = yield* this.send(group, query)
+    return own.ok ? { ok: true, reply: own, firstKey: 0, firstScan: 0 } : own
   }
 
-  check(group: GroupId, checks: readonly WorkCheck[]) {
+  /** Sends a request that no other caller shares. */
+  send(group: GroupId, { keys = NONE, scans = NONE, checks = NONE }: Partial<LogRead>) {
     const { holder } = this.#reader
-    return this.#reader.call({ kind: 'log-read', group, keys: NONE, scans: NONE, checks, holder })
+    return this.#reader.call({ kind: 'log-read', group, keys, scans, checks, holder })
   }
 
   #begin(log: LogId, group: GroupId): Batch {
@@ -84,11 +88,8 @@ export class LogReads {
     this.#open.set(log, batch)
     this.#reader.context.timers.soon(() => {
       this.#open.delete(log)
-      const { keys, scans, callers } = batch
-      const { holder } = this.#reader
-      const call = this.#reader.call({ kind: 'log-read', group, keys, scans, checks: NONE, holder })
-      spawn(call, (outcome) => {
-        for (const done of callers) done(outcome)
+      spawn(this.send(group, batch), (outcome) => {
+        for (const done of batch.callers) done(outcome)
       })
     })
     return batch

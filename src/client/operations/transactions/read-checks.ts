@@ -71,7 +71,7 @@ export function* checkReads(loop: TransactionRetries, { keys, scanned }: Reads):
   const byLog = Map.groupBy(checks, (check) => logs[groupOfCheck(check, map)])
   const requests = [...byLog.values()].flatMap((own) => inRequests(own, sizeOf))
   const ask = (own: readonly WorkCheck[]) =>
-    loop.logs.check(groupOfCheck(own[0] as WorkCheck, map), own)
+    loop.logs.send(groupOfCheck(own[0] as WorkCheck, map), { checks: own })
   if (requests.length > 0) probe('operations: a transaction checks its reads')
   const objection = yield* inParallel(requests, REQUESTS_IN_FLIGHT_MAX, ask, (outcome) =>
     outcome.ok && outcome.verdict === 'current' ? undefined : outcome
