@@ -106,10 +106,16 @@ test.each([
   expect(runBurst(fixture, [...snapshots, get, ...snapshots]).indexOf('get')).toBeLessThan(4)
 })
 
-test('admission counts the keys of a snapshot, however short they are', () => {
-  const keys = Array.from({ length: 1_024 }, (_, i) => Uint8Array.of(i >> 8, i))
-  const ended = runBurst(new ReadFixture(3), Array(100).fill({ kind: 'get-many', keys }))
-  expect(new Set(ended)).toEqual(new Set(['get-many', 'overloaded']))
+const SHORT_KEYS = Array.from({ length: 1_024 }, (_, i) => Uint8Array.of(i >> 8, i))
+const LOG_READ = { kind: 'log-read', group: 1, keys: [], scans: [], checks: [] } as const
+
+test.each<CallOperation>([
+  { kind: 'get-many', keys: SHORT_KEYS },
+  { ...LOG_READ, keys: SHORT_KEYS },
+  { ...LOG_READ, checks: SHORT_KEYS.map((key) => ({ type: 'revision', key, revision: 0 })) }
+])('admission counts the keys of a $kind, however short they are', (read) => {
+  const ended = runBurst(new ReadFixture(3), Array(100).fill(read))
+  expect(new Set(ended)).toEqual(new Set([read.kind, 'overloaded']))
 })
 
 test.each([1, 2])('a txn of %i gets that finds a lock released sees the last write', (count) => {
