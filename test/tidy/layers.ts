@@ -44,8 +44,8 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
     ['recovery', 'server']
   ],
   'core/state': [
-    ['rows', 'log'],
-    ['cluster-map', 'redis'],
+    ['rows'],
+    ['cluster-map', 'log', 'redis'],
     ['keys'],
     ['history', 'locks', 'sessions'],
     ['two-phase-commit'],

@@ -74,6 +74,9 @@ test('scans match a model, and are repeated exactly if a write changes their res
       const result = await kv.transaction(async (tx) => {
         const pairs = await pairsOf(tx, query)
         if (tx.attempt === 1) await writeRandomly(other, model, random)
+        // Without a later read or a write, the scan would be valid as of its own moment.
+        if (round % 2 === 0) await tx.get('unwritten')
+        else tx.delete('unwritten')
         return { pairs, isRepeated: tx.attempt > 1 }
       })
       const pairs = expectedPairs(model, query)
@@ -210,6 +213,7 @@ test('a rollback discards writes and conditions, and still validates the reads',
     const seen = await kv.transaction(async (tx) => {
       const pairs = await pairsOf(tx, {})
       if (tx.attempt === 1) await other.put('new', 1)
+      await tx.get('new')
       tx.put('before', 1)
       tx.check({ key: 'absent', exists: true })
       tx.rollback()

@@ -15,6 +15,7 @@ import { keyText } from '../../state/rows/row-keys.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { PreparedPart } from '../../state/two-phase-commit/intents.ts'
 import type { Proposal } from '../partition/proposals.ts'
+import type { ReadView } from '../partition/read-view.ts'
 import type { LogPort } from '../partition/replica-port.ts'
 
 /*
@@ -31,6 +32,7 @@ import type { LogPort } from '../partition/replica-port.ts'
 export interface ValidatingLog extends LogPort {
   /** In the order of the log, with the one that is still collecting commands. */
   readonly unapplied: readonly Proposal[]
+  get(group: GroupId): { tryRead(): ReadView | undefined } | undefined
   /** Begins to record them if necessary. Requires: the replica leads. */
   recentWrites(): RecentWrites
 }
@@ -61,7 +63,8 @@ export function objectionOfApplied(
       : undefined
   if (hasChanged === undefined) probe('replication: a scan is older than the recent writes')
   if (hasChanged !== false) return hasChanged ? 'moved' : 'ended'
-  const isChunked = ({ chunks, group }: StateMachine) => chunks.pending && isScanned(ranges, group)
+  const isChunked = ({ group }: StateMachine) =>
+    log.get(group)?.tryRead() === undefined && isScanned(ranges, group)
   return states.partitions.some(isChunked) ? 'blocked' : undefined
 }
 
@@ -121,7 +124,7 @@ export function withoutProvenChecks(
   const knowsAll = mayReadRows && log.isCurrent && !written.includes(undefined)
   const isProven = (check: WorkCheck, state: StateMachine): boolean => {
     if (check.type !== 'revision') return isStampedRange(check)
-    if (!knowsAll || !hasLastingRevision(state, check.key, check.revision)) return false
+    if (!knowsAll || !hasLastingRevision(log, state, check)) return false
     const name = keyText(check.key)
     return !written.some((keys) => keys?.has(name))
   }
@@ -136,14 +139,17 @@ export function withoutProvenChecks(
 }
 
 /** Whether the key has the revision, and only a command that names it can change that. */
-function hasLastingRevision(state: StateMachine, key: Uint8Array, revision: number): boolean {
-  const { transactions, quarantine, barriers, chunks } = state
-  if (quarantine || chunks.pending || barriers.all.length > 0 || transactions.intentOn(key))
-    return false
+function hasLastingRevision(
+  log: ValidatingLog,
+  { group, transactions, quarantine, barriers }: StateMachine,
+  { key, revision }: { readonly key: Uint8Array; readonly revision: number }
+): boolean {
+  const view = log.get(group)?.tryRead()
+  if (!view || quarantine || barriers.all.length > 0 || transactions.intentOn(key)) return false
   let isLasting = false
   runUnlessDamaged(() => {
     // Time 0 also finds an expired record.
-    const record = transactions.read(key, 0, 'head')
+    const record = view.peekHead(key, 0)
     const mayExpire = record?.expiresAt !== undefined || record?.lease !== undefined
     isLasting = !mayExpire && (record?.revision ?? 0) === revision
   })

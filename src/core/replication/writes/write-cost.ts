@@ -7,11 +7,12 @@ import { decodeBody, keepCommands, takeCommands } from '../../state/log/log-entr
 import { pageSpan } from '../../state/redis/pages.ts'
 import { dataLookup } from '../../state/rows/row-keys.ts'
 import { keyCopyBytes } from '../../storage/cache/group-cache.ts'
-import type { PeekView } from '../partition/read-view.ts'
+import type { PeekView, ReadView } from '../partition/read-view.ts'
 import type { LogPort, ReplicaPort } from '../partition/replica-port.ts'
 
 /** The members of Replica that decide whether a write has space. */
 export interface WrittenPartition extends ReplicaPort {
+  tryRead(): ReadView | undefined
   tryPeek(): PeekView | undefined
 }
 
