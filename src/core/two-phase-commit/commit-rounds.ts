@@ -8,6 +8,7 @@ import type { Priority } from '../../base/protocol/commit/pessimistic-lock.ts'
 import { ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/commit/round.ts'
 import {
   isDigestRange,
+  isStampedRange,
   needsTwoPhases,
   type Part,
   type TransactionId
@@ -136,7 +137,8 @@ export class CommitRounds {
     const isOutdated = !arrival.hasLocks && queue.isOutdated(prepared)
     const queued = queue.add(arrival, prepared)
     queued.callbacks.push(done)
-    queued.mustAbort = isOutdated || isSettled(anchor, command)
+    if (isOutdated || isSettled(anchor, command)) queued.refusal = 'blocked'
+    else if (prepared.some(this.#needsDigests)) queued.refusal = 'ended'
     if (needsTwoPhases(parts)) this.#deps.counts.started++
     if (prepared.length > 0) this.#deps.counts.twoPhase++
     this.#schedule(queue)
@@ -207,7 +209,8 @@ export class CommitRounds {
 
   #startWaiting(queue: RoundQueue): void {
     const now = this.#deps.clock.monotonic()
-    for (const queued of queue.hopeless(now)) this.#decline(queue, queued, 'blocked')
+    for (const queued of queue.hopeless(now))
+      this.#decline(queue, queued, queued.refusal ?? 'blocked')
     const chains = queue.takeChains(this.#slowLogs.size > 0 ? this.#usesSlowLog : undefined)
     const isPaused = this.#streams.get(`${queue.log}:mixed`)?.pause !== undefined
     const { later = [], atOnce = [] } = Object.groupBy(chains, (members) =>
@@ -261,6 +264,13 @@ export class CommitRounds {
     this.#logs = { map, ofGroup }
     return ofGroup
   }
+
+  /**
+   * Each partition of a changing log gets its own PREPARE. A range of the whole log would then
+   * conflict with the writes of its own transaction.
+   */
+  readonly #needsDigests = ({ group, checks }: Part): boolean =>
+    checks.some(isStampedRange) && this.#logsOfGroups()[group] === undefined
 
   #streamOf(queue: RoundQueue, attempts: readonly Attempt[], isMixed: boolean): Stream {
     const name = `${queue.log}:${isMixed ? 'mixed' : logsOf(attempts)}`

@@ -1,4 +1,5 @@
 import { TransientMap } from '../../base/platform/transient-map.ts'
+import type { AbortReason } from '../../base/protocol/commands/result.ts'
 import { fitsRound, ROUND_WEIGHT_MAX, weightOf } from '../../base/protocol/commit/round.ts'
 import type { Part, TransactionId } from '../../base/protocol/commit/transaction.ts'
 import type { LogId } from '../../base/protocol/ids.ts'
@@ -26,8 +27,8 @@ export interface Queued {
   state: 'waiting' | 'preparing' | 'deciding' | 'pausing' | 'ended'
   /** The group time at which it first found a key held. That is its age; see LockTable. */
   waitsSince: number | undefined
-  /** Whether it was clear at its arrival that it cannot commit. */
-  mustAbort: boolean
+  /** Set if it was clear at its arrival that it cannot commit. */
+  refusal: AbortReason | undefined
 }
 
 export interface Arrival extends Pick<Queued, 'anchor' | 'command' | 'repeatsUntil' | 'deadline'> {
@@ -96,7 +97,7 @@ export class RoundQueue {
       keys,
       state: 'waiting',
       waitsSince,
-      mustAbort: false
+      refusal: undefined
     }
     for (const key of keys) this.#writers.set(key, (this.#writers.get(key) ?? 0) + 1)
     this.#all.set(queued)
@@ -133,7 +134,7 @@ export class RoundQueue {
   /** The waiting transactions that cannot commit, or whose caller has gone. */
   hopeless(now: number): readonly Queued[] {
     return this.all.filter(
-      ({ state, mustAbort, deadline }) => state === 'waiting' && (mustAbort || now > deadline)
+      ({ state, refusal, deadline }) => state === 'waiting' && (refusal || now > deadline)
     )
   }
 

@@ -6,9 +6,17 @@ import {
   changeCluster,
   type PlacementStatusOutcome
 } from '../../../src/client/operations/cluster/cluster-admin.ts'
-import { LOG_COUNTS, ONE_NODE, type Program, runProgram } from '../../support/simulation/program.ts'
+import {
+  keyIn,
+  LOG_COUNTS,
+  ONE_NODE,
+  PARTITIONS,
+  type Program,
+  runProgram
+} from '../../support/simulation/program.ts'
+import { configure } from '../changes/fixture.ts'
 
-// Goal: a scan by log notices the changes that the leader's recent writes do not show.
+// Goal: a scan by log stays right and quick beside upgrades, leases and merges.
 
 const LONG = { timeout: 600_000 }
 
@@ -73,3 +81,34 @@ test.each(LOG_COUNTS)('with %i logs, each kind of scan notices the end of a leas
     }
   })
 )
+
+test('a scan does not conflict with its own writes while logs merge', async () => {
+  await runProgram('merge', { logs: 2, changesLogs: true }, async (program) => {
+    const [, kv] = program.clients
+    const { context } = internalsOf(kv, 'the test')
+    // The merge then waits for its trial to fail.
+    for (const { disk } of program.cluster.nodes.slice(2)) disk.syncDelayMs = 400
+    const configured = configure(program, { logs: 1 })
+    while (!context.map?.placements.some(({ change }) => change)) await kv.put('poll', 1)
+    const attempts = await kv.transaction(async (tx) => {
+      for await (const { key } of tx.scan({ prefix: 'p/' })) tx.delete(key)
+      for (let i = 0; i < PARTITIONS; i++) tx.put(keyIn(i, 'p/'), 1)
+      return tx.attempt
+    })
+    expect(attempts).toBe(1)
+    await configured
+  })
+})
+
+test('the metrics count the conflict of a scan within a log', async () => {
+  await runProgram('metrics', { ...ONE_NODE, logs: 1 }, async ({ clients, cluster }) => {
+    const [kv, writer] = clients
+    await kv.transaction(async (tx) => {
+      for await (const { key } of tx.scan({ prefix: 'p/' })) tx.delete(key)
+      if (tx.attempt === 1) await writer.put('p/phantom', 1)
+      for (const partition of [0, 1]) tx.put(keyIn(partition, 'k'), 1)
+    })
+    const { counts } = cluster.nodes[0]?.server?.transactions ?? expect.unreachable()
+    expect([counts.started, counts.committed, counts.aborted.get('moved')]).toEqual([2, 1, 1])
+  })
+})
