@@ -350,10 +350,9 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const parent = enclosingAttempt(this.#context)
     if (parent)
       return await runNested(parent, callback, { signal, timeout }).catch(throwWithCallers)
+    const shared = { signal, allowsLowDisk, isPatient: timeout === undefined }
     const start = (timeoutMs: number): Promise<R> =>
-      runCallback(this.#context, callback, { signal, timeoutMs, allowsLowDisk }).catch(
-        throwWithCallers
-      )
+      runCallback(this.#context, callback, { ...shared, timeoutMs }).catch(throwWithCallers)
     const limits = { ...this.#limitsOf(checked, CALLBACK_TIMEOUT_MS), queues: true }
     return await this.#shared.pending.track(() =>
       runAdmitted(this.#context.window, limits, signal, start)
@@ -536,7 +535,12 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     if (attempt) return await joinRead(attempt, keys, { signal, timeout })
     const limits = { ...this.#limitsOf(checked), queues: true }
     const read = (timeoutMs: number, done: (read: ReadManyOutcome) => void): (() => void) =>
-      readMany(this.#context, { keys, consistency }, { timeoutMs }, done)
+      readMany(
+        this.#context,
+        { keys, consistency },
+        { timeoutMs, isPatient: timeout === undefined },
+        done
+      )
     const start = (done: (read: ReadManyOutcome) => void): (() => void) =>
       this.#context.window.run<ReadManyOutcome>(limits, keys.length * KEY_COST, read, done)
     return (await this.#shared.pending.track(() => toPromise(signal, start))).records

@@ -12,9 +12,9 @@ export function callAdmitted<Kind extends CallKind>(
   limits: CallLimits,
   signal: AbortSignal | undefined
 ): Promise<Extract<CallOutcome<Kind>, { ok: true }>> {
-  const { queues = false } = limits
+  const { queues = false, hasFixedDeadline } = limits
   const call = (timeoutMs: number, done: OnOutcome<Kind>) =>
-    context.call(operation, { timeoutMs, queues }, done)
+    context.call(operation, { timeoutMs, queues, isPatient: !hasFixedDeadline }, done)
   const start = (done: OnOutcome<Kind>) => context.window.run(limits, KEY_COST, call, done)
   return toPromise(signal, start, !queues)
 }

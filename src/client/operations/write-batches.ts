@@ -149,10 +149,11 @@ export class WriteBatches {
       return
     }
     const writes = members.map(({ group, write }) => ({ group, operation: write.operation }))
+    const isPatient = members.every(({ write }) => write.options.isPatient)
     const sentAt = clock.monotonic()
     const cancel = call(
       { kind: 'write-batch', group: first.group, operation: { type: 'write-batch', writes } },
-      { ...options, timeoutMs, outlivesCancel: true },
+      { ...options, timeoutMs, isPatient, outlivesCancel: true },
       (outcome: CallOutcome<'write-batch'>) => {
         for (const stop of stopTimers) stop()
         this.#onOutcome(members, outcome, sentAt)

@@ -120,10 +120,11 @@ function onCallReply(routing: Routing, sent: SentRequest, reply: Reply, now: num
 }
 
 function measure(routing: Routing, answer: Answer, replyMs: number, now: number): void {
-  const { window, latencies, dispatcher } = routing
+  const { window, requests, latencies, dispatcher } = routing
   const { call, node, reply } = answer
   const isMeasured = MEASURED.has(call.rule.request)
   if (reply.outcome === 'ok') {
+    requests.onAnswer(call, node, now)
     if (consistencyOf(call.operation) !== 'strong') latencies.record(node, replyMs, now)
     if (answer.isForLeader) dispatcher.replyTimes.onLeaderReply(call.operation.kind, replyMs)
     if (isMeasured) window.onReply(call, node, now)

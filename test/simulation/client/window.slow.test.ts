@@ -104,3 +104,17 @@ test.each([200, 900])('a close amid a burst leaves no outcome unknown: %i ms', a
     expect(new Set(await ends)).toEqual(new Set(['ok', 'closed']))
   })
 })
+
+test('the default timeout does not run while a transaction waits for room at its node', async () => {
+  await run('held', async ({ clients: [kv], cluster }) => {
+    await kv.batch([0, 1, 2, 3].map((partition) => ({ delete: keyIn(partition, 'warm') })))
+    cluster.network.delay = () => 900
+    const ends = await all(MANY, (i) =>
+      kv.batch([{ put: `k${i}`, value: i }]).then(
+        () => 'ok',
+        ({ code }: KeyMeshError) => code
+      )
+    )
+    expect(new Set(ends)).toEqual(new Set(['ok']))
+  })
+})

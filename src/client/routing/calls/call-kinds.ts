@@ -133,6 +133,7 @@ export function newCall(
     cost: costOfCall(operation),
     overloadedTimeouts: undefined,
     state: 'waiting',
+    hold: undefined,
     wakeAt: 0,
     route: undefined,
     plan: undefined,

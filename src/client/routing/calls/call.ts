@@ -54,12 +54,14 @@ export interface Call extends TimerEntry {
   readonly done: (outcome: CallOutcome) => void
   readonly options: RequestOptions
   readonly startedAt: number
-  /** It moves only for a poll, and for the options `keepsWaiting` and `waiter`. */
+  /** It moves only for a poll, and for the options `isPatient`, `keepsWaiting` and `waiter`. */
   deadline: number
   readonly cost: number
   /** Once it continues for its `waiter`: the consecutive deadlines at which it was refused. */
   overloadedTimeouts: number | undefined
   state: CallState
+  /** While it is `held`: its group's part of the room, and since when its timeout has run. */
+  hold: { readonly share: { readonly answeredAt: number }; since: number } | undefined
   /** When it is retried or hedged. */
   wakeAt: number
   /**
@@ -206,6 +208,15 @@ export const isUnneeded = (call: Call): boolean =>
 
 export function restartTimeout(call: Call, isLeaderBusy: boolean, now: number): void {
   if (call.options.keepsWaiting?.(isLeaderBusy)) call.deadline = now + call.options.timeoutMs
+}
+
+/** Gives a patient call the time back for which it was held, up to the latest reply. */
+export function postponeDeadline(call: Call, answeredAt: number): void {
+  const { hold, options, state } = call
+  if (!options.isPatient || state !== 'held' || !hold || answeredAt <= hold.since) return
+  call.deadline += answeredAt - hold.since
+  hold.since = answeredAt
+  options.onPostponed?.(call.deadline)
 }
 
 /** The failure of a call that has too little time left for a request. */

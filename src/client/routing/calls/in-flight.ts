@@ -11,6 +11,7 @@ const GUARANTEED_SHARE = 1 / 64
 /** The requests of one class at one node. */
 interface Room {
   weight: number
+  answeredAt: number
   readonly shares: Share[]
 }
 
@@ -18,6 +19,7 @@ interface Room {
 interface Share {
   readonly room: Room
   weight: number
+  answeredAt: number
   held: Call[]
   next: number
 }
@@ -69,6 +71,11 @@ export class InFlightRequests {
     return sent
   }
 
+  onAnswer(call: Call, node: NodeId, now: number): void {
+    const share = this.isHolding ? this.#shareOf(call, node) : undefined
+    if (share !== undefined) share.answeredAt = share.room.answeredAt = now
+  }
+
   takeAll(link: NodeId): SentRequest[] {
     const lost = this.#byId.values().filter((sent) => sent.link === link)
     for (const sent of lost) this.forget(sent)
@@ -81,19 +88,23 @@ export class InFlightRequests {
   }
 
   /** Holds the call back if the node has no room for it, and returns whether it has done so. */
-  hold(call: Call, node: NodeId): boolean {
+  hold(call: Call, node: NodeId, now: number): boolean {
     const share = this.#shareOf(call, node)
     if (share === undefined || this.#hasRoom(share)) return false
+    call.hold = { share, since: now }
     share.held.push(call)
     this.#crowded.add(share)
     return true
   }
 
-  /** Passes on held calls, oldest first, while they have room. Some of them may have ended. */
-  release(send: (call: Call) => void): void {
+  /**
+   * Passes on held calls, oldest first, while they have room, with the time of its latest reply.
+   * Some of them may have ended.
+   */
+  release(send: (call: Call, answeredAt: number) => void): void {
     for (const share of this.#crowded) {
       while (this.#hasRoom(share) && share.next < share.held.length)
-        send(share.held[share.next++] as Call)
+        send(share.held[share.next++] as Call, share.room.answeredAt)
       if (share.next < share.held.length / 2) continue
       share.held = share.held.slice(share.next)
       share.next = 0
@@ -123,11 +134,11 @@ export class InFlightRequests {
     const rooms = rule.isScan ? scans : cost < LARGE_COST ? small : large
     let room = rooms.get(node)
     if (room === undefined) {
-      room = { weight: 0, shares: [] }
+      room = { weight: 0, answeredAt: 0, shares: [] }
       rooms.set(node, room)
     }
     const { group } = route as GroupRoute
-    room.shares[group] ??= { room, weight: 0, held: [], next: 0 }
+    room.shares[group] ??= { room, weight: 0, answeredAt: 0, held: [], next: 0 }
     return room.shares[group]
   }
 }

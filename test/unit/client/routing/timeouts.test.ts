@@ -52,6 +52,31 @@ test('a held write is not sent if its reply would come too late', () => {
   expect(cluster.applications(4)).toBe(0)
 })
 
+function putPatiently(cluster: ModelCluster, calls: readonly number[]): void {
+  const options = { timeoutMs: 1_000, queues: true, isPatient: true }
+  for (const call of calls) {
+    const operation = { type: 'put', key: utf8('key'), value: utf8(`value ${call}`) } as const
+    cluster.call(call, { kind: 'mutate', operation }, options)
+  }
+}
+
+test('a default timeout does not run while a write is held behind answered ones', () => {
+  const cluster = warmCluster({ nodeWeightMax: 1 })
+  const calls = [2, 3, 4, 5, 6, 7, 8, 9]
+  setRoundTrip(cluster, 350)
+  putPatiently(cluster, calls)
+  cluster.run(4_000)
+  expect(codesOf(cluster, calls)).toEqual(new Set(['ok']))
+})
+
+test('a default timeout runs while a write is held behind unanswered ones', () => {
+  const cluster = warmCluster({ nodeWeightMax: 1 })
+  for (const node of NODES) cluster.frozen.add(node)
+  putPatiently(cluster, [2, 3, 4])
+  cluster.run(cluster.now + 1_100)
+  expect(cluster.outcome(4)).toMatchObject({ failure: { outcome: 'not_applied' } })
+})
+
 test('a write that finds its leader too late for a reply is not sent', () => {
   const cluster = warmCluster()
   setRoundTrip(cluster, 200)
