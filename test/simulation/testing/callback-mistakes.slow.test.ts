@@ -37,11 +37,14 @@ test('a TypeError from half of another transaction runs the callback again', asy
 })
 
 test('an error whose reads cannot be validated is the cause of the failure', async () => {
-  await simulate(THREE, async ({ clients: [kv], cluster }) => {
+  await simulate(THREE, async ({ clients: [kv, other], cluster }) => {
     const mine = new Error('sold out')
     const call = kv.transaction(
       async (tx) => {
-        await tx.getMany(['a', 'b'])
+        // Reads of one state of a log would need no validation.
+        await tx.get('a')
+        await other.put('b', 1)
+        await tx.get('b')
         cluster.cut([kv])
         throw mine
       },
