@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { partitionSetOf } from '../../../src/base/protocol/keys/partition-set.ts'
 import { readSnapshot } from '../../../src/client/operations/transactions/consistent-get.ts'
 import { runTransaction } from '../../../src/client/operations/transactions/transaction.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
@@ -107,11 +108,20 @@ test.each([
 })
 
 const SHORT_KEYS = Array.from({ length: 1_024 }, (_, i) => Uint8Array.of(i >> 8, i))
+const scan = {
+  start: utf8('z'),
+  end: undefined,
+  reverse: false,
+  keysOnly: true,
+  entriesMax: 1,
+  bytesMax: 99
+}
 const LOG_READ = { kind: 'log-read', group: 1, keys: [], scans: [], checks: [] } as const
 
-test.each<CallOperation>([
+test.for<CallOperation>([
   { kind: 'get-many', keys: SHORT_KEYS },
   { ...LOG_READ, keys: SHORT_KEYS },
+  { ...LOG_READ, keys: SHORT_KEYS, scans: [{ partitions: partitionSetOf([1]), share: 1, scan }] },
   { ...LOG_READ, checks: SHORT_KEYS.map((key) => ({ type: 'revision', key, revision: 0 })) }
 ])('admission counts the keys of a $kind, however short they are', (read) => {
   const ended = runBurst(new ReadFixture(3), Array(100).fill(read))

@@ -132,13 +132,18 @@ export class Scans {
   costOfMerged(body: Uint8Array): number {
     try {
       const { groups, scan } = this.#decodeMerged(body)
-      const hasIndex = this.#cache.keyIndex.isComplete
-      return hasIndex ? Math.ceil(scan.entriesMax / INDEXED_ENTRIES_PER_PAGE) : groups.length
+      return this.costOfPage(groups.length, scan)
     } catch (error) {
       // The request is rejected as soon as it is admitted.
       if (error instanceof Malformed) return 1
       throw error
     }
+  }
+
+  /** Likewise for a page that is merged from so many groups. */
+  costOfPage(groups: number, { entriesMax }: ScanRequest): number {
+    const hasIndex = this.#cache.keyIndex.isComplete
+    return hasIndex ? Math.ceil(entriesMax / INDEXED_ENTRIES_PER_PAGE) : groups
   }
 
   /** A request that is admitted at once is decoded only once. Throws Malformed. */
