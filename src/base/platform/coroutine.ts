@@ -119,6 +119,13 @@ export function spawn<T>(coroutine: Coroutine<T>, done?: (result: T) => void): C
   return () => task.cancel()
 }
 
+/** Like `spawn`, but the returned function interrupts the task, so `done` is called in any case. */
+export function runInterruptible<T>(coroutine: Coroutine<T>, done: (result: T) => void): Cancel {
+  const task = new Task(coroutine, done)
+  task.start()
+  return () => task.interrupt()
+}
+
 /** Once `isDropped`, the coroutine is dropped where it waits, without its `finally` blocks. */
 export function runCoroutine(coroutine: Coroutine, isDropped?: () => boolean): void {
   new Task(coroutine, ignore, isDropped).start()

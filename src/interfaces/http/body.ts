@@ -4,7 +4,7 @@ import type { InputBudget, Sender } from '../../base/platform/input-budget.ts'
 import { GUARANTEED_BYTES } from '../../base/platform/output-budget.ts'
 import { realClock, realTimers } from '../../base/platform/system.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
-import type { HttpReply, HttpRequest } from './exchange.ts'
+import type { HttpReply } from './exchange.ts'
 import { uploading } from './files/uploading.ts'
 import { ABORT_FAILURES, DISCONNECTED, RequestInput } from './request-input.ts'
 import { catchBadRequest, echoSessionToken, sendError } from './response.ts'
@@ -21,49 +21,39 @@ const ignore = (): void => {}
 /** A request that has arrived and does not wait for the budget is never aborted. */
 const COMPLETE: Sender = { kind: 'http', progress: () => undefined, abort: ignore }
 
-/** Reads whole request bodies within the input budget. */
-export class RequestBodies {
-  readonly #budget: () => InputBudget
+/**
+ * Counts a body that was read elsewhere. Returns the function that releases it, or undefined if it
+ * does not fit.
+ */
+export function tryReserveBody(budget: InputBudget, bytes: number): Cancel | undefined {
+  if (bytes <= GUARANTEED_BYTES) return ignore
+  const claim = budget.open(COMPLETE)
+  return budget.tryResize(claim, bytes) ? () => budget.release(claim) : undefined
+}
 
-  constructor(budget: () => InputBudget) {
-    this.#budget = budget
-  }
-
-  /**
-   * Counts a body that was read elsewhere. Returns the function that releases it, or undefined if
-   * it does not fit.
-   */
-  tryReserve(bytes: number): Cancel | undefined {
-    if (bytes <= GUARANTEED_BYTES) return ignore
-    const budget = this.#budget()
-    const claim = budget.open(COMPLETE)
-    return budget.tryResize(claim, bytes) ? () => budget.release(claim) : undefined
-  }
-
-  /** Reads the body, which counts against the budget until the response closes. */
-  read(
-    { raw }: HttpRequest,
-    reply: HttpReply,
-    limits: BodyLimits,
-    onBody: (bytes: Uint8Array, remainingMs: number) => void
-  ): void {
-    const startedAt = realClock.monotonic()
-    const done: OnBody = (body) => {
-      if (body instanceof Uint8Array) {
-        const elapsedMs = body.length === 0 ? 0 : Math.floor(realClock.monotonic() - startedAt)
-        catchBadRequest(reply, () => onBody(body, Math.max(1, limits.timeoutMs - elapsedMs)))
-      } else if (body !== DISCONNECTED) {
-        // Discard the rest. Closing while the client is sending would lose the response.
-        raw.resume()
-        echoSessionToken(reply)
-        sendError(reply, body)
-      }
+/** Reads the whole body, which counts against the input budget until the response closes. */
+export function readBody(
+  reply: HttpReply,
+  limits: BodyLimits,
+  onBody: (bytes: Uint8Array, remainingMs: number) => void
+): void {
+  const { raw, backend } = reply.request
+  const startedAt = realClock.monotonic()
+  const done: OnBody = (body) => {
+    if (body instanceof Uint8Array) {
+      const elapsedMs = body.length === 0 ? 0 : Math.floor(realClock.monotonic() - startedAt)
+      catchBadRequest(reply, () => onBody(body, Math.max(1, limits.timeoutMs - elapsedMs)))
+    } else if (body !== DISCONNECTED) {
+      // Discard the rest. Closing while the client is sending would lose the response.
+      raw.resume()
+      echoSessionToken(reply)
+      sendError(reply, body)
     }
-    const expectedBytes = Number(raw.headers['content-length'] ?? 0)
-    if (expectedBytes === 0 && raw.headers['transfer-encoding'] === undefined) done(EMPTY)
-    else if (expectedBytes > limits.bytesMax) done(tooLarge(limits))
-    else new BodyReader(this.#budget(), reply.raw, limits, done).start(expectedBytes)
   }
+  const expectedBytes = Number(raw.headers['content-length'] ?? 0)
+  if (expectedBytes === 0 && raw.headers['transfer-encoding'] === undefined) done(EMPTY)
+  else if (expectedBytes > limits.bytesMax) done(tooLarge(limits))
+  else new BodyReader(backend().input, reply.raw, limits, done).start(expectedBytes)
 }
 
 const tooLarge = ({ bytesMax }: BodyLimits): Failure =>

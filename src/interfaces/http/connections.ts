@@ -101,7 +101,9 @@ export class Connections {
     await this.#acceptBacklog()
     // Close only the listener: `http.Server.close` would also drop newly accepted connections.
     const closed = new Promise((resolve) => Listener.prototype.close.call(this.#server, resolve))
-    const timer = setTimeout(() => this.#destroyAll(), graceMs)
+    const timer = setTimeout(() => {
+      for (const socket of this.#accepted) socket.destroy()
+    }, graceMs)
     this.#isEnding = true
     this.#server.prependListener('request', (_request, response) => {
       response.setHeader('connection', 'close')
@@ -165,10 +167,6 @@ export class Connections {
       await nextTurn()
       await nextTurn()
     }
-  }
-
-  #destroyAll(): void {
-    for (const socket of this.#accepted) socket.destroy()
   }
 }
 

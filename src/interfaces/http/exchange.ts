@@ -1,5 +1,6 @@
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
 import { finished, Readable } from 'node:stream'
+import type { Backend } from '../backend/backend.ts'
 import type { EndpointName } from './api/table.ts'
 
 const JSON_TYPE = 'application/json; charset=utf-8'
@@ -13,6 +14,8 @@ export interface HttpRequest {
   readonly endpoint: EndpointName | undefined
   /** The `{key}` or `{id}` of the path, still percent-encoded. */
   readonly parameter: string
+  /** The backend with the caller's permissions. Call it only once the request is admitted. */
+  backend(): Backend
 }
 
 /** Must answer, now or later. What it throws or rejects with becomes an error response. */

@@ -125,13 +125,12 @@ export function withInnerKey<Request extends IdempotencyKey>(request: Request): 
 
 /** Throws BadRequest if the header occurs more than once. */
 export function readIdempotencyKey(
-  { raw }: HttpRequest,
-  { 'idempotency-key': key }: { readonly 'idempotency-key'?: string },
-  time: () => number
+  { raw, backend }: HttpRequest,
+  { 'idempotency-key': key }: { readonly 'idempotency-key'?: string }
 ): IdempotencyKey | undefined {
   if (key === undefined) return undefined
   if (raw.headersDistinct['idempotency-key']?.length === 1)
-    return idempotencyKeyOf(scopedIdempotencyKey(raw, key), time())
+    return idempotencyKeyOf(scopedIdempotencyKey(raw, key), backend().time())
   throw new BadRequest('Idempotency-Key is given twice; send it once')
 }
 

@@ -1,4 +1,5 @@
 import type { Cancel } from '../../base/platform/clock.ts'
+import { runInterruptible } from '../../base/platform/coroutine.ts'
 import type { KeyResult } from '../../base/protocol/commands/result.ts'
 import {
   asPlainWrite,
@@ -15,7 +16,6 @@ import {
   transactIdempotent,
   withInnerKey
 } from './idempotency.ts'
-import { runSequence } from './sequence.ts'
 import { type Change, runChange } from './stored-responses.ts'
 
 /**
@@ -46,7 +46,7 @@ export function writeFencedOnce(
       const outcome = asPlainWrite(change, committed)
       finish(outcome.ok ? { ...outcome, body: outcome.result } : outcome)
     })
-  return runSequence(runChange(backend, { idempotency, run }, options), (outcome) => {
+  return runInterruptible(runChange(backend, { idempotency, run }, options), (outcome) => {
     // `body` always comes from `run` above, even when a retry gets the stored response.
     done(outcome.ok ? { ...outcome, result: outcome.body as KeyResult } : outcome)
   })

@@ -20,6 +20,12 @@ interface ValidationError {
   readonly message: string
 }
 
+interface SchemaNode {
+  readonly title?: string
+  readonly items?: SchemaNode
+  readonly properties?: Readonly<Record<string, SchemaNode>>
+}
+
 /** Matches errors in one branch of a union. The error of the union itself is more useful. */
 const IN_UNION = /\/(?:anyOf|oneOf)\//
 
@@ -131,17 +137,12 @@ function firstOf(names: unknown): string {
 }
 
 /** Returns the innermost schema title along `path`. */
-function titleAt(schema: object, path: readonly string[]): string | undefined {
+function titleAt(schema: SchemaNode, path: readonly string[]): string | undefined {
   let title: string | undefined
-  let current: unknown = schema
+  let current: SchemaNode | undefined = schema
   for (const segment of path) {
-    if (typeof current !== 'object' || current === null) break
-    if ('items' in current) current = current.items
-    else if ('properties' in current)
-      current = (current.properties as Record<string, unknown>)[segment]
-    else break
-    if (typeof current === 'object' && current !== null && 'title' in current)
-      title = String(current.title)
+    current = current?.items ?? current?.properties?.[segment]
+    title = current?.title ?? title
   }
   return title
 }

@@ -137,11 +137,8 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
   gauge('keymesh_http_requests_inside', 'HTTP requests in progress.', (metrics) => metrics.inFlight)
 ]
 
-export async function sendMetrics(
-  reply: HttpReply,
-  metrics: HttpMetrics,
-  backend: Backend
-): Promise<void> {
+export async function sendMetrics(reply: HttpReply, metrics: HttpMetrics): Promise<void> {
+  const backend = reply.request.backend()
   const text = await (backend.machineMetrics?.() ?? ownMetrics(metrics, backend))
   reply.type(METRICS_TYPE).send(text)
 }
@@ -197,7 +194,7 @@ function formatNumber(value: number): string {
 }
 
 function escapeLabel(text: string): string {
-  return text.replace(/\\/g, '\\\\').replace(/"/g, '\\"').replace(/\n/g, '\\n')
+  return escapeHelp(text).replaceAll('"', '\\"')
 }
 
 function escapeHelp(text: string): string {

@@ -124,9 +124,7 @@ export class RequestPipeline {
   }
 
   #queueOf(socket: Socket): ConnectionQueue {
-    const previous = this.#queues.get(socket)
-    if (previous !== undefined) return previous
-    const queue: ConnectionQueue = {
+    return this.#queues.getOrInsertComputed(socket, () => ({
       active: new Set(),
       options: this.#options,
       reads: 0,
@@ -136,9 +134,7 @@ export class RequestPipeline {
       last: undefined,
       hasHadRequest: false,
       onDrained: undefined
-    }
-    this.#queues.set(socket, queue)
-    return queue
+    }))
   }
 }
 

@@ -31,7 +31,7 @@ export function originsOf(
   const allowsLoopback = allowed.includes('loopback')
   return {
     includes: (origin) => {
-      const host = parseUrl(origin)?.hostname ?? ''
+      const host = URL.parse(origin)?.hostname ?? ''
       // Browsers resolve all names below `localhost` themselves (RFC 6761, section 6.3).
       const isLocal = isLoopback(host) || host.endsWith('.localhost')
       return allowed.includes(origin) || (allowsLoopback && isLocal) || consoles.includes(origin)
@@ -70,7 +70,7 @@ export function createAccessCheck(
  * `Host`, because a page that uses DNS rebinding appears same-origin but sends its own host name.
  */
 function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessCheck {
-  const listenName = parseUrl(
+  const listenName = URL.parse(
     `http://${listenHost.includes(':') ? `[${listenHost}]` : listenHost}`
   )?.hostname
   const isExposed = !isLoopback(listenName ?? '')
@@ -94,10 +94,10 @@ function createOriginCheck(listenHost: string, trusted: TrustedOrigins): AccessC
     const authority = authorityOf(url) ?? headers.host
     // Fast path: nearly all requests name the same host and have no origin.
     if (authority === lastAllowedHost && origin === undefined) return undefined
-    const host = authority === undefined ? undefined : parseUrl(`http://${authority}`)
+    const host = authority === undefined ? undefined : URL.parse(`http://${authority}`)
     if (authority !== undefined && !isOwnHost(host?.hostname ?? ''))
       return foreignHost(authority, isExposed)
-    if (origin !== undefined && !isTrusted && (!host || parseUrl(origin)?.host !== host.host)) {
+    if (origin !== undefined && !isTrusted && (!host || URL.parse(origin)?.host !== host.host)) {
       return failure(
         'forbidden',
         `Origin ${quoteValue(origin)} differs from the host; cross-origin requests are ` +
@@ -136,11 +136,6 @@ function isFromBrowser(headers: IncomingHttpHeaders): boolean {
 function isFromOtherSite(headers: IncomingHttpHeaders): boolean {
   const site = headers['sec-fetch-site']
   return site === 'cross-site' || (site === 'same-site' && headers['sec-fetch-dest'] !== 'document')
-}
-
-/** Returns undefined for an invalid URL, such as the origin `null` of a sandboxed page. */
-function parseUrl(url: string): URL | undefined {
-  return URL.parse(url) ?? undefined
 }
 
 /** `host` must be normalized, as `URL.hostname` is. */

@@ -2,7 +2,6 @@ import type { RequestListener } from 'node:http'
 import type { Logger } from '../../base/platform/logger.ts'
 import { failure } from '../../base/protocol/errors.ts'
 import { SOCKET_PATH } from '../../base/protocol/links/socket-login.ts'
-import type { Backend } from '../backend/backend.ts'
 import type { HttpAccess } from './access/http-access.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
@@ -21,7 +20,6 @@ import { isConsoleRequest } from './ui/console-files.ts'
 export type Handlers = Readonly<Record<EndpointName, Handler>>
 
 interface ListenerDeps {
-  readonly backend: () => Backend
   readonly pipeline: RequestPipeline
   readonly metrics: HttpMetrics
   readonly trusted: TrustedOrigins
@@ -44,7 +42,7 @@ export function requestListener(deps: ListenerDeps): RequestListener {
     }
   }
   return (raw, response) => {
-    const request = routeRequest(raw)
+    const request = routeRequest(raw, (routed) => access.backendOf(routed))
     const reply = new HttpReply(request, response, fail)
     const { endpoint } = request
     const ui = isConsoleRequest(raw) ? deps.ui : undefined

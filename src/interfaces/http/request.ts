@@ -1,5 +1,6 @@
 import type { IncomingMessage } from 'node:http'
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
+import type { Backend } from '../backend/backend.ts'
 import { SESSION_HEADERS } from './api/schemas.ts'
 import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint, IntegerSchema, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
@@ -56,10 +57,15 @@ type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
 const NONE: Readonly<Record<string, never>> = Object.freeze({})
 
 /** Finds the endpoint of a request. */
-export function routeRequest(raw: IncomingMessage): HttpRequest {
+export function routeRequest(
+  raw: IncomingMessage,
+  backendOf: (request: HttpRequest) => Backend
+): HttpRequest {
   const { method = '', url = '', headers } = raw
   const { endpoint, key = '' } = route(method, url) ?? {}
-  return { raw, method, headers, url, endpoint, parameter: key }
+  const backend = (): Backend => backendOf(request)
+  const request = { raw, method, headers, url, endpoint, parameter: key, backend }
+  return request
 }
 
 /** Returns a parser for the query and headers of `endpoint`. The parser throws BadRequest. */

@@ -6,14 +6,13 @@ import type { Logger } from '../../base/platform/logger.ts'
 import { failure } from '../../base/protocol/errors.ts'
 import type { Certificates } from '../../base/transport/tls/certificates.ts'
 import { type Backend, STARTING_BACKEND } from '../backend/backend.ts'
-import { type BackendOf, HttpAccess } from './access/http-access.ts'
-import type { BrowsingEndpoint } from './api/browsing.ts'
-import type { FILE_ENDPOINTS } from './api/files.ts'
-import type { InspectionEndpoint } from './api/inspection.ts'
+import { HttpAccess } from './access/http-access.ts'
+import { BROWSING_API } from './api/browsing.ts'
+import { FILE_ENDPOINTS } from './api/files.ts'
+import { INSPECTION_API } from './api/inspection.ts'
 import { openApiDocument } from './api/openapi.ts'
-import type { QUEUE_ENDPOINTS } from './api/queues.ts'
+import { QUEUE_ENDPOINTS } from './api/queues.ts'
 import { API } from './api/table.ts'
-import { RequestBodies } from './body.ts'
 import { Connections, closeGracefully, finalResponse } from './connections.ts'
 import { serveDirectly } from './direct/connection.ts'
 import { DirectRoutes } from './direct/routes.ts'
@@ -26,15 +25,15 @@ import { RequestPipeline } from './pipeline.ts'
 import { requestReader } from './request.ts'
 import { originsOf, parserFailure } from './request-checks.ts'
 import { type Handlers, requestListener } from './request-listener.ts'
-import { ClusterRoutes } from './routes/cluster.ts'
+import { CLUSTER_HANDLERS } from './routes/cluster.ts'
 import type { FileRoutes } from './routes/files.ts'
 import { getKeyHistory } from './routes/key-history.ts'
-import { KeyRoutes } from './routes/keys.ts'
-import { LockRoutes } from './routes/locks.ts'
+import { KEY_HANDLERS } from './routes/keys.ts'
+import { LOCK_HANDLERS } from './routes/locks.ts'
 import type { QueueRoutes } from './routes/queues.ts'
 import { getRedisValue } from './routes/redis.ts'
 import { ScanRoutes } from './routes/scans.ts'
-import { TransactionRoutes } from './routes/transactions.ts'
+import { TRANSACTION_HANDLERS } from './routes/transactions.ts'
 import { WatchRoutes } from './routes/watch.ts'
 import { SocketUpgrades } from './sockets/upgrades.ts'
 import { serveConsole } from './ui/console-files.ts'
@@ -76,9 +75,6 @@ const REQUEST_TIMEOUT_MS = 60_000
 const KEEP_ALIVE_MS = 620_000
 const TIMEOUT_CHECK_MS = 2_000
 
-type FileEndpoint = keyof typeof FILE_ENDPOINTS
-type QueueEndpoint = keyof typeof QUEUE_ENDPOINTS
-
 const CONNECTIONS_MAX = 12_000
 
 /** Rejects if it cannot listen on `address`. */
@@ -92,18 +88,16 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const origins = options.ui ? new ConsoleOrigins(() => backend, token !== undefined) : undefined
   const trusted = originsOf(options.allowedOrigins ?? [], origins)
   const access = new HttpAccess(() => backend, address.host, token, trusted)
-  const backendOf: BackendOf = (request) => access.backendOf(request)
-  const bodies = new RequestBodies(() => backend.input)
-  const { handlers, watches, inspection } = createRoutes(backendOf, metrics, bodies, logger)
+  const { handlers, watches, inspection } = createRoutes(metrics, logger)
   const ui = origins && serveConsole(origins, address.host)
-  const checks = { backend: () => backend, pipeline, metrics, trusted, access, logger }
+  const checks = { pipeline, metrics, trusted, access, logger }
   const server = openServer(certificates, requestListener({ ...checks, handlers, ui }))
   answerMalformed(server, pipeline, logger)
   const connections = new Connections(server, pipeline)
   metrics.connections = connections
   const routes = new DirectRoutes(access.known.bind(access), logger)
   const parts = { server, pipeline, connections }
-  serveDirectly({ ...parts, routes, bodies, metrics })
+  serveDirectly({ ...parts, routes, metrics })
   const sockets = new SocketUpgrades({ ...options, ...parts, backend: () => backend })
   const authority = await listen(server, options)
   return {
@@ -125,22 +119,68 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   }
 }
 
-function createRoutes(
-  backend: BackendOf,
-  metrics: HttpMetrics,
-  bodies: RequestBodies,
-  logger: Logger
-) {
-  const watches = new WatchRoutes(backend)
-  const inspection = new InspectionLoader({ backend, bodies, logger })
+/** The routes of inspection, browsing, files and queues are imported on their first request. */
+function createRoutes(metrics: HttpMetrics, logger: Logger) {
+  const watches = new WatchRoutes()
+  const inspection = new InspectionLoader(logger)
+  const scans = new ScanRoutes((reply) => inspection.handle('scan', reply))
+  let files: Promise<FileRoutes> | undefined
+  let queues: Promise<QueueRoutes> | undefined
+  const readOpenApiRequest = requestReader(API.openapi)
+  const document = Buffer.from(JSON.stringify(openApiDocument(API)))
+  const live: Handler = (_request, reply) => reply.send({ live: true })
   const handlers: Handlers = {
-    ...createKeyHandlers(backend, bodies, inspection),
-    ...inspection.handlers,
-    ...createHandlers(backend, metrics, watches, bodies),
-    ...createFileHandlers(backend, logger),
-    ...createQueueHandlers(backend, bodies)
+    ...KEY_HANDLERS,
+    ...TRANSACTION_HANDLERS,
+    ...LOCK_HANDLERS,
+    ...CLUSTER_HANDLERS,
+    scan: (request, reply) => scans.read(request, reply),
+    count: (request, reply) => scans.count(request, reply),
+    deleteRange: (request, reply) => scans.delete(request, reply),
+    watch: (request, reply) => watches.watch(request, reply),
+    changes: (request, reply) => watches.changes(request, reply),
+    keyHistory: getKeyHistory,
+    redisValue: getRedisValue,
+    ...handlersOf(INSPECTION_API, (name, reply) => inspection.handle(name, reply)),
+    ...handlersOf(BROWSING_API, async (name, reply) =>
+      (await import('./browsing/routes.ts')).browse(name, reply)
+    ),
+    ...handlersOf(FILE_ENDPOINTS, async (_name, reply) => {
+      files ??= import('./routes/files.ts').then(({ FileRoutes }) => new FileRoutes(logger))
+      await (await files).handle(reply.request, reply)
+    }),
+    ...handlersOf(QUEUE_ENDPOINTS, async (name, reply) => {
+      queues ??= import('./routes/queues.ts').then(({ QueueRoutes }) => new QueueRoutes())
+      return (await queues).handle(name, reply)
+    }),
+    openapi: (request, reply) => {
+      readOpenApiRequest(request)
+      reply.type('application/json; charset=utf-8').send(document)
+    },
+    metrics: (_request, reply) => sendMetrics(reply, metrics),
+    livez: live,
+    healthz: live,
+    readyz: readinessHandler(false),
+    readyzWritable: readinessHandler(true)
   }
   return { handlers, watches, inspection }
+}
+
+function handlersOf<Name extends string>(
+  endpoints: Record<Name, unknown>,
+  handle: (name: Name, reply: HttpReply) => Promise<void>
+): Record<Name, Handler> {
+  const handlers = {} as Record<Name, Handler>
+  for (const name in endpoints) handlers[name] = (_request, reply) => handle(name, reply)
+  return handlers
+}
+
+function readinessHandler(forWrites: boolean): Handler {
+  return (request, reply) => {
+    const reasons = request.backend().notReadyReasons(forWrites)
+    if (reasons.length === 0) reply.send({ ready: true })
+    else reply.code(503).send({ ready: false, reasons })
+  }
 }
 
 /** Starts listening, and resolves to `host:port` for use in a URL. */
@@ -203,125 +243,4 @@ export function openServer(
     createHttpsServer({ ...options, ...certificates.serverOptions, allowHalfOpen: true }, listener),
     finalResponse(failure('invalid_argument', 'this address requires TLS; use https://'))
   )
-}
-
-function createKeyHandlers(
-  backend: BackendOf,
-  bodies: RequestBodies,
-  inspection: InspectionLoader
-) {
-  const keys = new KeyRoutes(backend, bodies)
-  const scans = new ScanRoutes(backend, (reply) => inspection.handle('scan', reply))
-  return {
-    get: (request, reply) => keys.get(request, reply),
-    put: (request, reply) => keys.write('put', request, reply),
-    delete: (request, reply) => keys.write('delete', request, reply),
-    increment: (request, reply) => keys.write('increment', request, reply),
-    touch: (request, reply) => keys.write('touch', request, reply),
-    scan: (request, reply) => scans.read(request, reply),
-    count: (request, reply) => scans.count(request, reply),
-    deleteRange: (request, reply) => scans.delete(request, reply)
-  } satisfies Partial<Handlers>
-}
-
-function createHandlers(
-  backend: BackendOf,
-  metrics: HttpMetrics,
-  watches: WatchRoutes,
-  bodies: RequestBodies
-): Omit<
-  Handlers,
-  FileEndpoint | QueueEndpoint | InspectionEndpoint | keyof ReturnType<typeof createKeyHandlers>
-> {
-  const locks = new LockRoutes(backend, bodies)
-  const transactions = new TransactionRoutes(backend, bodies)
-  const cluster = new ClusterRoutes(backend, bodies)
-  const readOpenApiRequest = requestReader(API.openapi)
-  const document = Buffer.from(JSON.stringify(openApiDocument(API)))
-  const live: Handler = (_request, reply) => void reply.send({ live: true })
-  return {
-    watch: (request, reply) => watches.watch(request, reply),
-    changes: (request, reply) => watches.changes(request, reply),
-    keyHistory: (request, reply) => getKeyHistory(backend(request), request, reply),
-    txn: (request, reply) => transactions.run(request, reply),
-    txnState: (request, reply) => transactions.state(request, reply),
-    lock: (request, reply) => locks.lock(request, reply),
-    keepLock: (request, reply) => locks.renew(request, reply),
-    unlock: (request, reply) => locks.unlock(request, reply),
-    lockState: (request, reply) => locks.state(request, reply),
-    redisValue: (request, reply) => getRedisValue(backend(request), request, reply),
-    ...createBrowsingHandlers(backend),
-    cluster: (request, reply) => cluster.state(request, reply),
-    seeds: (request, reply) => cluster.seeds(request, reply),
-    setCluster: (request, reply) => cluster.set(request, reply),
-    regroupCluster: (request, reply) => cluster.request('regroupCluster', request, reply),
-    upgradeCluster: (request, reply) => cluster.request('upgradeCluster', request, reply),
-    drain: (request, reply) => cluster.change('drain', request, reply),
-    setWeight: (request, reply) => cluster.setWeight(request, reply),
-    undrain: (request, reply) => cluster.change('undrain', request, reply),
-    removeNode: (request, reply) => cluster.change('remove', request, reply),
-    openapi: (request, reply) => {
-      readOpenApiRequest(request)
-      reply.type('application/json; charset=utf-8').send(document)
-    },
-    metrics: (request, reply) => sendMetrics(reply, metrics, backend(request)),
-    livez: live,
-    healthz: live,
-    readyz: readinessHandler(backend, false),
-    readyzWritable: readinessHandler(backend, true)
-  }
-}
-
-function readinessHandler(backend: BackendOf, forWrites: boolean): Handlers['readyz'] {
-  return (request, reply) => {
-    const reasons = backend(request).notReadyReasons(forWrites)
-    if (reasons.length === 0) reply.send({ ready: true })
-    else reply.code(503).send({ ready: false, reasons })
-  }
-}
-
-/** Creates handlers that import the file modules on the first file request. */
-function createFileHandlers(backend: BackendOf, logger: Logger): Pick<Handlers, FileEndpoint> {
-  let routes: Promise<FileRoutes> | undefined
-  const handle: Handler = async (request, reply) => {
-    routes ??= import('./routes/files.ts').then(({ FileRoutes }) => new FileRoutes(backend, logger))
-    await (await routes).handle(request, reply)
-  }
-  return { getFile: handle, putFile: handle, deleteFile: handle }
-}
-
-/** Creates handlers that import the queue modules on the first request for a queue. */
-function createQueueHandlers(
-  backend: BackendOf,
-  bodies: RequestBodies
-): Pick<Handlers, QueueEndpoint> {
-  let loaded: Promise<QueueRoutes> | undefined
-  const handler =
-    (serve: (routes: QueueRoutes, reply: HttpReply) => void): Handler =>
-    async (_request, reply) => {
-      loaded ??= import('./routes/queues.ts').then((it) => new it.QueueRoutes(backend, bodies))
-      serve(await loaded, reply)
-    }
-  return {
-    addJob: handler((routes, reply) => routes.add(reply)),
-    countJobs: handler((routes, reply) => routes.count(reply)),
-    pendingJobs: handler((routes, reply) => routes.list('pendingJobs', reply)),
-    deadLetters: handler((routes, reply) => routes.list('deadLetters', reply)),
-    retryJob: handler((routes, reply) => routes.removeDead('retry', reply)),
-    discardJob: handler((routes, reply) => routes.removeDead('discard', reply))
-  }
-}
-
-/** Creates handlers that import the code of tables and Redis on their first request. */
-function createBrowsingHandlers(backend: BackendOf): Pick<Handlers, BrowsingEndpoint> {
-  const browse =
-    (name: BrowsingEndpoint): Handler =>
-    async (request, reply) =>
-      await (await import('./browsing/routes.ts')).browse(name, backend(request), reply)
-  return {
-    listRedisKeys: browse('listRedisKeys'),
-    listTables: browse('listTables'),
-    listRows: browse('listRows'),
-    findLayer: browse('findLayer')
-  }
 }

@@ -24,8 +24,6 @@ import {
   tokenIn
 } from './credentials.ts'
 
-export type BackendOf = (request: HttpRequest) => Backend
-
 /**
  * The permission that each endpoint needs. `user` admits any authenticated caller; the guarded
  * backend then checks access to the keys.

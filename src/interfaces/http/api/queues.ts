@@ -48,6 +48,17 @@ const REMOVAL = {
   )
 } as const
 
+function pageOf(required: readonly string[], fields: object) {
+  const job = strictObject(['id', 'value', ...required], {
+    id: { type: 'string' },
+    value: bytes,
+    ...fields
+  })
+  const next = { type: 'string', description: 'Absent on the last page.' }
+  const page = strictObject(['entries'], { entries: { type: 'array', items: job }, next })
+  return respondsWith('A page, in the order of the ids. It may be shorter than `limit`.', page)
+}
+
 export const QUEUE_ENDPOINTS = {
   addJob: {
     ...WRITE,
@@ -76,23 +87,12 @@ export const QUEUE_ENDPOINTS = {
     path: '/v1/queues/{queue}/jobs',
     summary: 'List pending jobs',
     query: PAGE_QUERY,
-    responses: respondsWith(
-      'A page, in the order of the ids. It may be shorter than `limit`.',
-      strictObject(['entries'], {
-        entries: {
-          type: 'array',
-          items: strictObject(['id', 'value', 'state', 'attempts'], {
-            id: { type: 'string' },
-            value: bytes,
-            state: { type: 'string', enum: ['waiting', 'delayed', 'blocked', 'running'] },
-            attempts: { ...count, description: 'How many attempts have begun.' },
-            dueIn: { ...count, description: 'The time until a delayed job is due, in ms.' },
-            error: { type: 'string', description: 'Why an earlier attempt failed.' }
-          })
-        },
-        next: { type: 'string', description: 'Absent on the last page.' }
-      })
-    )
+    responses: pageOf(['state', 'attempts'], {
+      state: { type: 'string', enum: ['waiting', 'delayed', 'blocked', 'running'] },
+      attempts: { ...count, description: 'How many attempts have begun.' },
+      dueIn: { ...count, description: 'The time until a delayed job is due, in ms.' },
+      error: { type: 'string', description: 'Why an earlier attempt failed.' }
+    })
   },
   countJobs: {
     ...READ,
@@ -113,21 +113,10 @@ export const QUEUE_ENDPOINTS = {
     path: '/v1/queues/{queue}/dead',
     summary: 'List dead letters',
     query: PAGE_QUERY,
-    responses: respondsWith(
-      'A page, in the order of the ids. It may be shorter than `limit`.',
-      strictObject(['entries'], {
-        entries: {
-          type: 'array',
-          items: strictObject(['id', 'value', 'error'], {
-            id: { type: 'string' },
-            value: bytes,
-            error: { type: 'string', description: 'Why the last attempt failed.' },
-            stack: { type: 'string', description: 'The stacks of that error and its causes.' }
-          })
-        },
-        next: { type: 'string', description: 'Absent on the last page.' }
-      })
-    )
+    responses: pageOf(['error'], {
+      error: { type: 'string', description: 'Why the last attempt failed.' },
+      stack: { type: 'string', description: 'The stacks of that error and its causes.' }
+    })
   },
   retryJob: {
     ...REMOVAL,

@@ -1,5 +1,5 @@
 import { errorOf, type Failure, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
-import { type Backend, NO_MAP } from '../../backend/backend.ts'
+import { NO_MAP } from '../../backend/backend.ts'
 import { clientOf } from '../../backend/client.ts'
 import { BROWSING_API, type BrowsingEndpoint } from '../api/browsing.ts'
 import type { HttpReply, HttpRequest } from '../exchange.ts'
@@ -46,12 +46,9 @@ const READS: Readonly<Record<BrowsingEndpoint, Read>> = {
   }
 }
 
-export async function browse(
-  name: BrowsingEndpoint,
-  backend: Backend,
-  reply: HttpReply
-): Promise<void> {
+export async function browse(name: BrowsingEndpoint, reply: HttpReply): Promise<void> {
   const { request, raw } = reply
+  const backend = request.backend()
   const trace = traceOf(request)
   const ended = new AbortController()
   const end = (failed: Failure): void => ended.abort(errorOf(failed))

@@ -3,7 +3,7 @@ import type { Socket } from 'node:net'
 import { Server as TlsServer } from 'node:tls'
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { realClock } from '../../../base/platform/system.ts'
-import type { RequestBodies } from '../body.ts'
+import { tryReserveBody } from '../body.ts'
 import type { Connections } from '../connections.ts'
 import type { HttpMetrics } from '../metrics.ts'
 import type { ResponseOutput } from '../output/response-output.ts'
@@ -21,7 +21,6 @@ interface DirectDeps {
   readonly routes: DirectRoutes
   readonly pipeline: RequestPipeline
   readonly connections: Connections
-  readonly bodies: RequestBodies
   readonly metrics: HttpMetrics
 }
 
@@ -117,13 +116,13 @@ class DirectConnection {
   }
 
   #tryServe(head: RequestHead, chunk: Buffer): boolean {
-    const { routes, pipeline, connections, bodies, metrics } = this.#deps
+    const { routes, pipeline, connections, metrics } = this.#deps
     const socket = this.#socket
     if (connections.isEnding || !pipeline.isBetweenRequests(socket)) return false
     const { headBytes, bodyBytes } = head
     const body = new Uint8Array(chunk.buffer, chunk.byteOffset + headBytes, bodyBytes)
     const call = routes.prepare(socket, head, body)
-    const release = call && bodies.tryReserve(bodyBytes)
+    const release = call && tryReserveBody(call.backend.input, bodyBytes)
     if (call === undefined || release === undefined) return false
     const startedAt = realClock.monotonic()
     this.#call = call

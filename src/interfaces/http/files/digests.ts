@@ -10,18 +10,15 @@ export async function* verifyDigests(
   body: AsyncIterable<Uint8Array>,
   headers: IncomingHttpHeaders
 ): AsyncGenerator<Uint8Array> {
-  const digests = [...expectedDigests(headers)].map(([algorithm, expected]) => ({
-    algorithm,
-    expected,
-    hash: createHash(algorithm)
-  }))
+  const expected = expectedDigests(headers)
+  const hashes = new Map(expected.keys().map((algorithm) => [algorithm, createHash(algorithm)]))
   for await (const piece of body) {
-    for (const { hash } of digests) hash.update(piece)
+    for (const hash of hashes.values()) hash.update(piece)
     yield piece
   }
-  for (const { algorithm, expected, hash } of digests) {
+  for (const [algorithm, hash] of hashes) {
     const actual = hash.digest('base64')
-    if (actual === expected) continue
+    if (actual === expected.get(algorithm)) continue
     const header = algorithm === 'md5' ? 'Content-MD5' : 'Content-Digest'
     throw invalid(`${header} does not match the body, whose ${algorithm} in base64 is ${actual}`)
   }
@@ -30,9 +27,7 @@ export async function* verifyDigests(
 function expectedDigests(headers: IncomingHttpHeaders): Map<string, string> {
   const { 'content-md5': md5, 'content-digest': list } = headers
   const members = String(list ?? '').matchAll(/\b(sha-256|sha-512)=:([^:]*):/g)
-  const digests = new Map(
-    [...members].map(([, algorithm = '', digest = '']) => [algorithm, digest])
-  )
+  const digests = new Map(members.map(([, algorithm = '', digest = '']) => [algorithm, digest]))
   if (list !== undefined && digests.size === 0) {
     throw invalid('Content-Digest must be sha-256=:BASE64: or sha-512=:BASE64:')
   }

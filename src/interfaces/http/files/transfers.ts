@@ -57,7 +57,7 @@ export class Transfers {
    */
   async *receive(input: RequestInput, size = input.contentLength): AsyncGenerator<Uint8Array> {
     const { socket } = input
-    const release = this.#admit(size)
+    using _slot = this.#admit(size)
     const disconnect = (): void => void socket.destroy()
     let timer = setTimeout(disconnect, PAUSE_MS_MAX)
     uploading.add(socket)
@@ -70,7 +70,6 @@ export class Transfers {
     } finally {
       clearTimeout(timer)
       uploading.delete(socket)
-      release()
     }
   }
 
@@ -107,25 +106,19 @@ export class Transfers {
 
   /** Runs a transfer of `size` bytes, or rejects with `overloaded`. */
   async run<T>(size: number, transfer: () => Promise<T>): Promise<T> {
-    const release = this.#admit(size)
-    try {
-      return await transfer()
-    } finally {
-      release()
-    }
+    using _slot = this.#admit(size)
+    return await transfer()
   }
 
-  /**
-   * Takes a transfer slot, and returns a function that frees it. `size` is NaN if it is unknown.
-   */
-  #admit(size: number): () => void {
-    if (size <= SMALL_BYTES) return () => {}
+  /** Takes a transfer slot, unless the transfer is small. `size` is NaN if it is unknown. */
+  #admit(size: number): Disposable | undefined {
+    if (size <= SMALL_BYTES) return undefined
     if (this.#active >= TRANSFERS_MAX) {
       const message = `this node has reached its limit of ${TRANSFERS_MAX} transfers; retry later`
       throw errorOf(failure('overloaded', message))
     }
     this.#active++
-    return () => void this.#active--
+    return { [Symbol.dispose]: () => void this.#active-- }
   }
 }
 

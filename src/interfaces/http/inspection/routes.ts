@@ -13,11 +13,10 @@ import { keyText } from '../../../core/state/rows/row-keys.ts'
 import { readFolder } from '../../inspection/cluster/folders.ts'
 import { readPlan, transferLeader } from '../../inspection/cluster/moves.ts'
 import { keyBytes } from '../../inspection/queries.ts'
-import type { BackendOf } from '../access/http-access.ts'
 import { type InspectionEndpoint, LISTED_MAX } from '../api/inspection.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
-import type { RequestBodies } from '../body.ts'
+import { readBody } from '../body.ts'
 import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { startEventStream } from '../output/event-stream.ts'
@@ -27,7 +26,7 @@ import { echoSessionToken, failureOfError, internalFailure, sendError } from '..
 import { traceOf } from '../tracing.ts'
 import { LiveStreams } from './live.ts'
 import { roundOf, TOPICS, type Topic, type TopicName } from './topics.ts'
-import { Viewer, type ViewerQuery } from './viewer.ts'
+import { Viewer } from './viewer.ts'
 
 const STREAMS_MAX = 200
 /** Inspection bypasses the admission control of the nodes, so it has its own limit. */
@@ -48,22 +47,16 @@ const TOPIC_OF = {
 
 const readLeader = jsonReader(API.transferLeader.body.schema)
 
-export interface RouteDeps {
-  readonly backend: BackendOf
-  readonly bodies: RequestBodies
-  readonly logger: Logger
-}
-
 const limitReached = (limit: string): KeyMeshError =>
   errorOf(failure('overloaded', `this node has reached its limit of ${limit}; use another node`))
 
 export class InspectionRoutes {
-  readonly #deps: RouteDeps
+  readonly #logger: Logger
   #streams: LiveStreams | undefined
   #calls = 0
 
-  constructor(deps: RouteDeps) {
-    this.#deps = deps
+  constructor(logger: Logger) {
+    this.#logger = logger
   }
 
   /** `name` is `scan` only for a folder listing, that is, a scan with the `delimiter` parameter. */
@@ -99,20 +92,12 @@ export class InspectionRoutes {
   #failureOf(error: unknown, request?: HttpRequest): Failure {
     if (error instanceof BadRequest) return failure(error.code, error.message)
     if (error instanceof KeyMeshError) return failureOfError(error)
-    return internalFailure(
-      this.#deps.logger,
-      request?.method ?? 'GET',
-      (request && traceOf(request)) || 'inspection',
-      error
-    )
-  }
-
-  #viewerOf(request: HttpRequest, query: ViewerQuery): Viewer {
-    return new Viewer(this.#deps.backend(request), query, traceOf(request))
+    const trace = (request && traceOf(request)) || 'inspection'
+    return internalFailure(this.#logger, request?.method ?? 'GET', trace, error)
   }
 
   #readTopic(name: keyof typeof TOPIC_OF, request: HttpRequest): Promise<unknown> {
-    const viewer = this.#viewerOf(request, requestReader(API[name])(request).query)
+    const viewer = new Viewer(request, requestReader(API[name])(request).query)
     const topic: Topic = TOPICS[viewer.key === undefined ? TOPIC_OF[name] : 'lock']
     const context = { ...roundOf(viewer.survey()), viewer, positions: new Map() }
     return viewer.perform(topic.action(viewer), async () => await topic.read(context))
@@ -124,7 +109,7 @@ export class InspectionRoutes {
     const names = [...new Set(itemsOf(topics))] as TopicName[]
     if (names.includes('lock') && query.key === undefined)
       throw new BadRequest('the topic "lock" needs the query parameter "key"')
-    const viewer = this.#viewerOf(request, query)
+    const viewer = new Viewer(request, query)
     this.#streams ??= new LiveStreams(viewer.deps, (error) => this.#failureOf(error))
     if (this.#streams.size >= STREAMS_MAX) throw limitReached(`${STREAMS_MAX} live streams`)
     startEventStream(reply)
@@ -133,7 +118,7 @@ export class InspectionRoutes {
   }
 
   #locate(request: HttpRequest): KeyLocation {
-    const viewer = this.#viewerOf(request, requestReader(API.locate)(request).query)
+    const viewer = new Viewer(request, requestReader(API.locate)(request).query)
     if (viewer.key === undefined)
       throw new BadRequest('key is missing; add ?key= with the key to locate')
     const { map, deps } = viewer.survey()
@@ -157,7 +142,7 @@ export class InspectionRoutes {
       )
     ]
     const added = new Array<string>(add).fill(zone)
-    return readPlan(this.#viewerOf(request, query).survey(), { changes, added })
+    return readPlan(new Viewer(request, query).survey(), { changes, added })
   }
 
   #transferLeader(reply: HttpReply): void {
@@ -166,26 +151,21 @@ export class InspectionRoutes {
     const text = request.parameter
     if (!/^\d{1,9}$/.test(text))
       throw new BadRequest(`the partition must be a whole number, not ${quoteValue(text)}`)
-    this.#deps.bodies.read(
-      request,
-      reply,
-      { bytesMax: JSON_BYTES_MAX, timeoutMs },
-      (body, timeout) => {
-        const details = { partition: Number(text), node: readLeader(body).node }
-        const action: Action = {
-          call: 'cluster leader',
-          category: 'change',
-          needs: [{ permission: 'admin' }],
-          details
-        }
-        void this.#respond(reply, () => {
-          const viewer = this.#viewerOf(request, { timeout })
-          return viewer.perform(action, () =>
-            transferLeader(viewer.survey(), details.partition, details.node)
-          )
-        })
+    readBody(reply, { bytesMax: JSON_BYTES_MAX, timeoutMs }, (body, timeout) => {
+      const details = { partition: Number(text), node: readLeader(body).node }
+      const action: Action = {
+        call: 'cluster leader',
+        category: 'change',
+        needs: [{ permission: 'admin' }],
+        details
       }
-    )
+      void this.#respond(reply, () => {
+        const viewer = new Viewer(request, { timeout })
+        return viewer.perform(action, () =>
+          transferLeader(viewer.survey(), details.partition, details.node)
+        )
+      })
+    })
   }
 
   async #list(reply: HttpReply): Promise<KeyListing> {
@@ -195,7 +175,7 @@ export class InspectionRoutes {
     if (reverse) throw new BadRequest('delimiter cannot be combined with reverse')
     if (consistency !== 'eventual')
       throw new BadRequest(`delimiter cannot be combined with consistency=${consistency}`)
-    const viewer = this.#viewerOf(reply.request, query)
+    const viewer = new Viewer(reply.request, query)
     const { prefix, format } = viewer
     const range = rangeOf(query, encoding)
     const { start, end } = cursor === '' ? range.span : remainingSpan(range.span, cursor, false)

@@ -176,11 +176,5 @@ export const TOPICS: { readonly [Name in TopicName]: Topic<LiveTopics[Name]> } =
 /** Returns the parts of a TopicContext that are shared by all topics read at the same time. */
 export function roundOf(survey: Survey): Pick<TopicContext, 'survey' | 'stats'> {
   let stats: Promise<NodeReports<'stats'>> | undefined
-  return {
-    survey,
-    stats: () => {
-      stats ??= survey.allNodes('stats', {})
-      return stats
-    }
-  }
+  return { survey, stats: () => (stats ??= survey.allNodes('stats', {})) }
 }

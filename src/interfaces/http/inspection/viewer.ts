@@ -1,4 +1,4 @@
-import type { KeyPermission, Role } from '../../../base/protocol/access/policy.ts'
+import type { KeyPermission } from '../../../base/protocol/access/policy.ts'
 import { errorOf, KeyMeshError } from '../../../base/protocol/errors.ts'
 import type { Identity, JsonKey } from '../../../base/protocol/inspection/api.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
@@ -12,8 +12,10 @@ import { type KeyText, keyBytes, type LockFilter } from '../../inspection/querie
 import type { INSPECTION_API } from '../api/inspection.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
 import type { ValuesOf } from '../api/types.ts'
+import type { HttpRequest } from '../exchange.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { decodeBound } from '../ranges.ts'
+import { traceOf } from '../tracing.ts'
 
 export type ViewerQuery = ValuesOf<typeof INSPECTION_API.listLocks.query>
 
@@ -28,7 +30,8 @@ export class Viewer implements KeyDisplay {
   readonly key: KeyText | undefined
 
   /** Throws BadRequest, or KeyMeshError if the node has no cluster map. */
-  constructor(backend: Backend, query: ViewerQuery, trace: string) {
+  constructor(request: HttpRequest, query: ViewerQuery) {
+    const backend = request.backend()
     const { prefix = '', key, encoding, limit = PAGE_ENTRIES_DEFAULT } = query
     this.prefix = keyText(decodeBound(prefix, 'prefix', encoding))
     this.key = key && keyText(decodeBound(key, 'key', encoding))
@@ -36,7 +39,7 @@ export class Viewer implements KeyDisplay {
     this.backend = backend
     this.deps = backend.inspection
     this.query = query
-    this.trace = trace
+    this.trace = traceOf(request)
     this.limit = limit
   }
 
@@ -75,7 +78,7 @@ export class Viewer implements KeyDisplay {
       backend.map()?.nodes.filter(({ state, http }) => state !== 'removed' && http !== '') ?? []
     return {
       user: backend.caller?.principal || null,
-      roles: this.#roles.map(({ name }) => name),
+      roles: backend.caller?.roles.map(({ name }) => name) ?? [],
       admin: this.#has('admin'),
       monitor: this.#has('monitor'),
       read: prefixes('read'),
@@ -97,10 +100,6 @@ export class Viewer implements KeyDisplay {
       ? [prefix]
       : permitted.filter((one) => one.startsWith(prefix))
     return { prefixes, isExact: false, sort, offset, limit }
-  }
-
-  get #roles(): readonly Role[] {
-    return this.backend.caller?.roles ?? []
   }
 
   #has(permission: 'admin' | 'monitor'): boolean {

@@ -49,7 +49,6 @@ export class EventStream {
   readonly #output: WatchOutput
   #source: Source<EventPart> | undefined
   #stopTimer: Cancel = () => {}
-  #headersSent = false
   #hasSentEvent = false
   #isClosed = false
   #isStalled = false
@@ -140,7 +139,7 @@ export class EventStream {
    */
   fail(failed: Failure): void {
     if (this.#isClosed) return
-    if (!this.#headersSent && !TRANSIENT_CODES.has(failed.code)) {
+    if (!this.#response.headersSent && !TRANSIENT_CODES.has(failed.code)) {
       this.#close()
       sendError(this.#reply, failed)
       return
@@ -180,9 +179,7 @@ export class EventStream {
   }
 
   #sendHeaders(): void {
-    if (this.#headersSent) return
-    this.#headersSent = true
-    startEventStream(this.#reply)
+    if (!this.#response.headersSent) startEventStream(this.#reply)
   }
 
   #close(): void {

@@ -13,7 +13,6 @@ import { PREFIX_DEFAULT } from '../../../layers/files/layout.ts'
 import { infoOf, listFolder, takePage } from '../../../layers/files/listing.ts'
 import type { Store } from '../../../layers/files/store.ts'
 import { clientOf } from '../../backend/client.ts'
-import type { BackendOf } from '../access/http-access.ts'
 import { LIST_LIMIT } from '../api/files.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quote } from '../bad-request.ts'
@@ -36,13 +35,11 @@ const readDelete = requestReader(API.deleteFile)
 const CURL_TYPE = 'application/x-www-form-urlencoded'
 
 export class FileRoutes {
-  readonly #backend: BackendOf
   readonly #logger: Logger
   readonly #stores = new Stores()
   readonly #transfers = new Transfers('http')
 
-  constructor(backend: BackendOf, logger: Logger) {
-    this.#backend = backend
+  constructor(logger: Logger) {
     this.#logger = logger
   }
 
@@ -61,7 +58,7 @@ export class FileRoutes {
     const { query } = readGet(request)
     const name = pathOf(request)
     const store = await this.#open(reply, query)
-    const budget = this.#backend(request).output
+    const budget = request.backend().output
     if (name === '' || name.endsWith('/')) {
       const after = query.after ? checkPath(query.after) : ''
       const entries = listFolder(store, checkFolder(name), { ...query, after })
@@ -94,7 +91,7 @@ export class FileRoutes {
       headers: pickHeaders(headers, ['content-encoding', 'content-disposition', 'content-language'])
     }
     const file = { path, attributes, condition: writeConditionOf(headers) }
-    const input = new RequestInput(this.#backend(request).input, reply.raw, 'http')
+    const input = new RequestInput(request.backend().input, reply.raw, 'http')
     const store = await this.#open(reply, query, input)
     const source = verifyDigests(this.#transfers.receive(input), headers)
     const record = await writeFile(store, { ...file, source })
@@ -118,7 +115,7 @@ export class FileRoutes {
     { prefix = PREFIX_DEFAULT, timeout }: { readonly prefix?: string; readonly timeout?: number },
     input?: RequestInput
   ): Promise<Store> {
-    const kv = clientOf(this.#backend(request), traceOf(request))
+    const kv = clientOf(request.backend(), traceOf(request))
     return this.#stores.open(kv, { prefix, timeout, response, input })
   }
 

@@ -36,7 +36,7 @@ const readTouch = jsonReader(API.touch.body.schema)
 
 type Get = CallOf<'get'>
 
-/** A request for one key, from the direct connection or from `KeyRoutes`. */
+/** A request for one key, from the direct connection or from `KEY_HANDLERS`. */
 export interface KeyRequest {
   readonly backend: Backend
   readonly socket: Socket

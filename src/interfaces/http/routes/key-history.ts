@@ -1,5 +1,6 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { spawn } from '../../../base/platform/coroutine.ts'
+import { sumOf } from '../../../base/platform/sum.ts'
 import { type Corrected, dateOfStamp } from '../../../base/protocol/history/dates.ts'
 import { bytesOfChange, type WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import {
@@ -9,7 +10,7 @@ import {
 } from '../../../client/operations/watches/key-history.ts'
 import type { PollSender } from '../../../client/operations/watches/watch-polls.ts'
 import type { MayHold } from '../../../client/routing/calls/types.ts'
-import { type Backend, NO_MAP } from '../../backend/backend.ts'
+import { NO_MAP } from '../../backend/backend.ts'
 import { contextOf } from '../../backend/client.ts'
 import { API } from '../api/table.ts'
 import { typeOfChange } from '../change-json.ts'
@@ -30,17 +31,15 @@ type Done = (outcome: KeyHistoryOutcome) => void
 
 const read = keyRequestReader(API.keyHistory)
 
-export function getKeyHistory(backend: Backend, request: HttpRequest, reply: HttpReply): void {
+export function getKeyHistory(request: HttpRequest, reply: HttpReply): void {
+  const backend = request.backend()
   const { key, query, timeoutMs } = read(request)
   const { limit = API.keyHistory.query.limit.default, before } = query
   const map = backend.map()
   const done: Done = (outcome) => {
     const changes = outcome.ok ? outcome.changes : []
     // The polls of a search count only for what they read of the history.
-    backend.caller?.charge(
-      1,
-      changes.reduce((sum, change) => sum + bytesOfChange(change), 0)
-    )
+    backend.caller?.charge(1, sumOf(changes, bytesOfChange))
     if (outcome.ok)
       reply.type('application/json; charset=utf-8').send(jsonStream(bodyOf(outcome, backend.map())))
     else sendError(reply, outcome.failure)

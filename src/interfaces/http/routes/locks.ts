@@ -1,5 +1,6 @@
 import type { ServerResponse } from 'node:http'
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, runInterruptible, suspend } from '../../../base/platform/coroutine.ts'
 import { utf8 } from '../../../base/protocol/bytes.ts'
 import type { IdempotentRequest } from '../../../base/protocol/commands/idempotency.ts'
 import type { Renewal } from '../../../base/protocol/commands/lock.ts'
@@ -14,17 +15,15 @@ import { releaseGrant } from '../../../client/operations/locks/lock-acquire.ts'
 import type { Grant, LockOutcome, LockSpec } from '../../../client/operations/locks/lock-renewal.ts'
 import type { CallOutcome, RequestOptions } from '../../../client/routing/calls/types.ts'
 import type { Backend } from '../../backend/backend.ts'
-import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
-import type { RequestBodies } from '../body.ts'
+import { readBody } from '../body.ts'
 import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { afterProbe, probeOnHalfClose, sendInterim } from '../half-close.ts'
 import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
 import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
 import { keyRequestReader } from '../request.ts'
 import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
-import { runSequence, type Sequence, step } from '../sequence.ts'
 import {
   type Change,
   type ChangeOutcome,
@@ -54,93 +53,76 @@ const UNEXPECTED_RESULT = failure(
   'unknown'
 )
 
-export class LockRoutes {
-  readonly #backend: BackendOf
-  readonly #bodies: RequestBodies
+export const LOCK_HANDLERS = { lock, keepLock, unlock, lockState }
 
-  constructor(backend: BackendOf, bodies: RequestBodies) {
-    this.#backend = backend
-    this.#bodies = bodies
-  }
+function lock(request: HttpRequest, reply: HttpReply): void {
+  const { key, headers, timeoutMs } = READERS.lock(request)
+  const idempotencyKey = readIdempotencyKey(request, headers)
+  const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
+  readBody(reply, limits, (body, remainingMs) => {
+    const json = readLock(body)
+    const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, limit } = json
+    const { shared = limit !== undefined } = json
+    if (!shared && limit !== undefined)
+      throw new BadRequest('a lock with a limit is shared; omit shared')
+    const owner = ownerOf(json.owner)
+    const spec = { key, isInternal: false, shared, limit, ttlMs: ttl, waitMs: wait, owner }
+    const backend = request.backend()
+    const options = { timeoutMs: remainingMs, trace: traceOf(request) }
+    const parameters = { ttl, shared, owner, limit }
+    const idempotency = idempotentRequestOf(idempotencyKey, 'lock', key, parameters)
+    const run: Change['run'] = (finish) =>
+      idempotency === undefined
+        ? acquireWhileConnected(reply, backend, { spec, options }, finish)
+        : runInterruptible(acquireIdempotent(backend, idempotency, spec, options), finish)
+    serveChange(reply, { idempotency: undefined, run }, options)
+  })
+}
 
-  lock(request: HttpRequest, reply: HttpReply): void {
-    const { key, headers, timeoutMs } = READERS.lock(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
-    const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
-    this.#bodies.read(request, reply, limits, (body, remainingMs) => {
-      const json = readLock(body)
-      const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, limit } = json
-      const { shared = limit !== undefined } = json
-      if (!shared && limit !== undefined)
-        throw new BadRequest('a lock with a limit is shared; omit shared')
-      const owner = ownerOf(json.owner)
-      const spec = { key, isInternal: false, shared, limit, ttlMs: ttl, waitMs: wait, owner }
-      const backend = this.#backend(request)
-      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
-      const idempotency = idempotentRequestOf(idempotencyKey, 'lock', key, {
-        ttl,
-        shared,
-        owner,
-        limit
-      })
-      const run: Change['run'] = (finish) =>
-        idempotency === undefined
-          ? acquireWhileConnected(reply, backend, { spec, options }, finish)
-          : runSequence(acquireIdempotent(backend, idempotency, spec, options), finish)
-      serveChange(reply, backend, { idempotency: undefined, run }, options)
-    })
-  }
+function keepLock(request: HttpRequest, reply: HttpReply): void {
+  const { key, headers, timeoutMs } = READERS.keepLock(request)
+  const idempotencyKey = readIdempotencyKey(request, headers)
+  const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
+  readBody(reply, limits, (body, remainingMs) => {
+    const { token, ttl } = readRenewal(body)
+    const renewal = { key, isInternal: false, number: token, ttlMs: ttl }
+    const backend = request.backend()
+    const idempotency = idempotentRequestOf(idempotencyKey, 'keepLock', key, { token, ttl })
+    const once = onceOf(backend, idempotency)
+    const options = { timeoutMs: remainingMs, trace: traceOf(request), ...once }
+    const run: Change['run'] = (finish) => renewLock(backend, renewal, options, finish)
+    serveChange(reply, { idempotency, run }, options)
+  })
+}
 
-  renew(request: HttpRequest, reply: HttpReply): void {
-    const { key, headers, timeoutMs } = READERS.keepLock(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
-    const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
-    this.#bodies.read(request, reply, limits, (body, remainingMs) => {
-      const { token, ttl } = readRenewal(body)
-      const renewal = {
-        key,
-        isInternal: false,
-        number: token,
-        ...(ttl === undefined ? {} : { ttlMs: ttl })
-      }
-      const backend = this.#backend(request)
-      const idempotency = idempotentRequestOf(idempotencyKey, 'keepLock', key, { token, ttl })
-      const once = onceOf(backend, idempotency)
-      const options = { timeoutMs: remainingMs, trace: traceOf(request), ...once }
-      const run: Change['run'] = (finish) => renewLock(backend, renewal, options, finish)
-      serveChange(reply, backend, { idempotency, run }, options)
-    })
-  }
+function unlock(request: HttpRequest, reply: HttpReply): void {
+  const { key, query, headers, timeoutMs } = READERS.unlock(request)
+  const { token } = query
+  if (token === undefined)
+    throw new BadRequest('token is missing; add ?token= with the token of the lock')
+  const backend = request.backend()
+  const idempotencyKey = readIdempotencyKey(request, headers)
+  const idempotency = idempotentRequestOf(idempotencyKey, 'unlock', key, { token })
+  const options = { timeoutMs, trace: traceOf(request), ...onceOf(backend, idempotency) }
+  const run: Change['run'] = (finish) => releaseLock(backend, { key, token }, options, finish)
+  serveChange(reply, { idempotency, run }, options)
+}
 
-  unlock(request: HttpRequest, reply: HttpReply): void {
-    const { key, query, headers, timeoutMs } = READERS.unlock(request)
-    const { token } = query
-    if (token === undefined)
-      throw new BadRequest('token is missing; add ?token= with the token of the lock')
-    const backend = this.#backend(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
-    const idempotency = idempotentRequestOf(idempotencyKey, 'unlock', key, { token })
-    const options = { timeoutMs, trace: traceOf(request), ...onceOf(backend, idempotency) }
-    const run: Change['run'] = (finish) => releaseLock(backend, { key, token }, options, finish)
-    serveChange(reply, backend, { idempotency, run }, options)
-  }
-
-  state(request: HttpRequest, reply: HttpReply): void {
-    const { key, timeoutMs } = READERS.lockState(request)
-    const backend = this.#backend(request)
-    const session = readSession(reply, backend)
-    const operation = { kind: 'lock-view', key, isInternal: false } as const
-    const options = { timeoutMs, trace: traceOf(request) }
-    runCancellable<CallOutcome<'lock-view'>>(
-      reply,
-      (finish) => backend.call(operation, options, finish),
-      (outcome) => {
-        if (!outcome.ok) return sendError(reply, outcome.failure)
-        advanceSession(reply, session, [outcome])
-        reply.send(lockStatusOf(outcome.view))
-      }
-    )
-  }
+function lockState(request: HttpRequest, reply: HttpReply): void {
+  const { key, timeoutMs } = READERS.lockState(request)
+  const backend = request.backend()
+  const session = readSession(reply, backend)
+  const operation = { kind: 'lock-view', key, isInternal: false } as const
+  const options = { timeoutMs, trace: traceOf(request) }
+  runCancellable<CallOutcome<'lock-view'>>(
+    reply,
+    (finish) => backend.call(operation, options, finish),
+    (outcome) => {
+      if (!outcome.ok) return sendError(reply, outcome.failure)
+      advanceSession(reply, session, [outcome])
+      reply.send(lockStatusOf(outcome.view))
+    }
+  )
 }
 
 /**
@@ -209,7 +191,7 @@ function* acquireIdempotent(
   idempotency: IdempotentRequest,
   spec: LockSpec,
   options: RequestOptions
-): Sequence<ChangeOutcome> {
+): Coroutine<ChangeOutcome> {
   let ownGrant: Grant | undefined
   const run = (finish: OnDone): Cancel =>
     backend.lock({ ...spec, ...onceOf(backend, idempotency) }, options, (outcome) => {
@@ -222,7 +204,9 @@ function* acquireIdempotent(
   if (token === ownGrant?.token) return outcome
   if (ownGrant !== undefined) releaseGrant(backend, ownGrant, options)
   const renewal = { key: spec.key, isInternal: false, number: token, ttlMs: spec.ttlMs }
-  const renewed = yield* step<ChangeOutcome>((done) => renewLock(backend, renewal, options, done))
+  const renewed = yield* suspend<ChangeOutcome>((done) =>
+    renewLock(backend, renewal, options, done)
+  )
   return renewed.ok ? { ...outcome, body: renewed.body } : renewed
 }
 

@@ -1,4 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, runInterruptible, suspend } from '../../../base/platform/coroutine.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { NO_BYTES, utf8 } from '../../../base/protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
@@ -14,11 +15,10 @@ import { queue } from '../../../layers/queue/queue.ts'
 import { encodeTraceContext, traceTtlOf } from '../../../layers/queue/trace-context.ts'
 import type { Backend, OperationOptions } from '../../backend/backend.ts'
 import { clientOf } from '../../backend/client.ts'
-import type { BackendOf } from '../access/http-access.ts'
-import { JOBS_LIMIT } from '../api/queues.ts'
+import { JOBS_LIMIT, type QUEUE_ENDPOINTS } from '../api/queues.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
-import type { RequestBodies } from '../body.ts'
+import { readBody } from '../body.ts'
 import type { HttpReply } from '../exchange.ts'
 import {
   digestOfTransaction,
@@ -31,8 +31,8 @@ import {
 } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { decodeParameter, requestReader } from '../request.ts'
+import { DISCONNECTED } from '../request-input.ts'
 import { failureOfError, runCancellable, sendError } from '../response.ts'
-import { runSequence, type Sequence, step } from '../sequence.ts'
 import {
   type Change,
   type ChangeOutcome,
@@ -59,7 +59,6 @@ const BUSY = failure(
   'the request timed out waiting for other reads of queues on this node; retry later'
 )
 const TIMED_OUT = failure('timeout', 'the queue was not read in time; retry with a longer timeout')
-const CANCELLED = failure('unavailable', 'the client has disconnected')
 
 type Finish = (outcome: ChangeOutcome) => void
 type Use = (jobs: Queue<Uint8Array>, options: CallOptions) => Promise<object>
@@ -81,30 +80,31 @@ interface NewJob {
 }
 
 export class QueueRoutes {
-  readonly #backend: BackendOf
-  readonly #bodies: RequestBodies
   /** The pages of scans are outside the output budget, so reads take turns. */
   readonly #slots = new ScanSlots(realClock, realTimers)
   #added = 0
 
-  constructor(backend: BackendOf, bodies: RequestBodies) {
-    this.#backend = backend
-    this.#bodies = bodies
+  handle(name: keyof typeof QUEUE_ENDPOINTS, reply: HttpReply): void {
+    if (name === 'addJob') this.#add(reply)
+    else if (name === 'retryJob') this.#removeDead('retry', reply)
+    else if (name === 'discardJob') this.#removeDead('discard', reply)
+    else if (name !== 'countJobs') this.#list(name, reply)
+    else this.#read(reply, READERS.count(reply.request), (jobs, options) => jobs.counts(options))
   }
 
   /**
    * With an idempotency key, it first stores the job's id as the response, so that every repeat
    * writes the same keys. That write is then applied once, even if this node crashes in between.
    */
-  add(reply: HttpReply): void {
+  #add(reply: HttpReply): void {
     const { request } = reply
     const { query, headers, timeoutMs } = READERS.add(request)
     const { delay: delayMs = 0 } = query
     const prefix = prefixOf(reply, query)
-    const backend = this.#backend(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
+    const backend = request.backend()
+    const idempotencyKey = readIdempotencyKey(request, headers)
     const limits = { bytesMax: VALUE_BYTES_MAX, timeoutMs }
-    this.#bodies.read(request, reply, limits, (value, remainingMs) => {
+    readBody(reply, limits, (value, remainingMs) => {
       const options = { timeoutMs: remainingMs, trace: traceOf(request) }
       const id = newJobId(clientOf(backend).runtime, delayMs, this.#added++)
       const job = {
@@ -115,16 +115,12 @@ export class QueueRoutes {
         idempotencyKey,
         traceContext: traceContextOf(reply)
       }
-      const run = (finish: Finish) => runSequence(addJob(backend, job, options), finish)
-      serveChange(reply, backend, { idempotency: undefined, run }, options)
+      const run = (finish: Finish) => runInterruptible(addJob(backend, job, options), finish)
+      serveChange(reply, { idempotency: undefined, run }, options)
     })
   }
 
-  count(reply: HttpReply): void {
-    this.#read(reply, READERS.count(reply.request), (jobs, options) => jobs.counts(options))
-  }
-
-  list(call: 'pendingJobs' | 'deadLetters', reply: HttpReply): void {
+  #list(call: 'pendingJobs' | 'deadLetters', reply: HttpReply): void {
     const parsed = READERS[call](reply.request)
     const { after, limit = JOBS_LIMIT.default } = parsed.query
     this.#read(reply, parsed, async (jobs, options) => {
@@ -142,13 +138,13 @@ export class QueueRoutes {
     })
   }
 
-  removeDead(call: 'retry' | 'discard', reply: HttpReply): void {
+  #removeDead(call: 'retry' | 'discard', reply: HttpReply): void {
     const { request } = reply
     const { query, headers, timeoutMs } = READERS[call](request)
     const { id } = query
     if (id === undefined) throw new BadRequest('id is missing; give the id of a dead letter')
-    const backend = this.#backend(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
+    const backend = request.backend()
+    const idempotencyKey = readIdempotencyKey(request, headers)
     const prefix = utf8(prefixOf(reply, query))
     const idempotency = idempotentRequestOf(idempotencyKey, `${call}Job`, prefix, { id })
     const run: Change['run'] = (finish) => {
@@ -157,9 +153,9 @@ export class QueueRoutes {
       })
       const storing = storingResponse(backend, idempotency, { existed: true })
       const stop = this.#start(reply, { query, timeoutMs, backend: storing }, use, finish)
-      return () => stop.abort(errorOf(CANCELLED))
+      return () => stop.abort(errorOf(DISCONNECTED))
     }
-    serveChange(reply, backend, { idempotency, run }, { timeoutMs, trace: traceOf(request) })
+    serveChange(reply, { idempotency, run }, { timeoutMs, trace: traceOf(request) })
   }
 
   #read(reply: HttpReply, request: QueueRequest, use: Use): void {
@@ -174,7 +170,7 @@ export class QueueRoutes {
             leave()
             finish(outcome)
           })
-          return () => stop.abort(errorOf(CANCELLED))
+          return () => stop.abort(errorOf(DISCONNECTED))
         },
         () => finish({ ok: false, failure: BUSY })
       )
@@ -187,7 +183,7 @@ export class QueueRoutes {
   /** Runs `use` with the caller's permissions. Aborting the result cancels it. */
   #start(reply: HttpReply, parsed: QueueRequest, use: Use, finish: Finish) {
     const { request } = reply
-    const { query, timeoutMs, backend = this.#backend(request) } = parsed
+    const { query, timeoutMs, backend = request.backend() } = parsed
     const stop = new AbortController()
     const run = async (): Promise<object> => {
       const kv = clientOf(backend, traceOf(request)).namespace(query.prefix ?? '')
@@ -209,7 +205,7 @@ function* addJob(
   backend: Backend,
   job: NewJob,
   options: OperationOptions
-): Sequence<ChangeOutcome> {
+): Coroutine<ChangeOutcome> {
   const { prefix, delayMs, idempotencyKey } = job
   const { length } = utf8(prefix + JOB_KEYS.pending + job.id)
   if (length > KEY_BYTES_MAX) {
@@ -217,7 +213,7 @@ function* addJob(
     return { ok: false, failure: failure('too_large', `${message}. Use a shorter name or prefix`) }
   }
   if (idempotencyKey === undefined)
-    return yield* step((done) => writeJob(backend, job, options, done))
+    return yield* suspend<ChangeOutcome>((done) => writeJob(backend, job, options, done))
   const idempotency = idempotentRequestOf(idempotencyKey, 'addJob', job.value, { prefix, delayMs })
   const chooseId: Change['run'] = (done) => {
     done({ ok: true, body: { id: job.id }, groups: [] })
@@ -234,13 +230,13 @@ function* addJob(
   // Every repeat must send the same transaction, so the first stores its trace context before it.
   const trace = { if: [], steps: id === job.id ? traceStepsOf(job) : [], otherwise: [] }
   if (trace.steps.length > 0) {
-    const put = yield* step<TransactionOutcome>((done) =>
+    const put = yield* suspend<TransactionOutcome>((done) =>
       backend.transact(trace, remaining(), done)
     )
     if (!put.ok) return { ok: false, failure: markRepeatable(put.failure) }
   }
   const chosenJob = { ...job, id, idempotencyKey: withInnerKey(idempotencyKey) }
-  return yield* step((done) => writeJob(backend, chosenJob, remaining(), done))
+  return yield* suspend<ChangeOutcome>((done) => writeJob(backend, chosenJob, remaining(), done))
 }
 
 function writeJob(

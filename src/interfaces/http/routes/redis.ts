@@ -23,11 +23,8 @@ const remotes = new WeakMap<Backend, RemoteRedis>()
 
 const JSON_TYPE = 'application/json; charset=utf-8'
 
-export async function getRedisValue(
-  backend: Backend,
-  request: HttpRequest,
-  reply: HttpReply
-): Promise<void> {
+export async function getRedisValue(request: HttpRequest, reply: HttpReply): Promise<void> {
+  const backend = request.backend()
   const { query, timeoutMs } = readRequest(request)
   const [, databaseText, keyText] = /^(\d{1,2})\/(.*)$/s.exec(request.parameter) ?? []
   const database = Number(databaseText)
@@ -63,10 +60,8 @@ export async function getRedisValue(
 }
 
 export async function remoteOf(backend: Backend): Promise<RemoteRedis> {
-  return remotes.get(backend) ?? (await openRemote(backend))
-}
-
-async function openRemote(backend: Backend): Promise<RemoteRedis> {
+  const known = remotes.get(backend)
+  if (known !== undefined) return known
   const { RemoteRedis } = await import('../../../client/redis/remote-call.ts')
   const remote = new RemoteRedis({
     call: (operation, options, done) => backend.call(operation, options, done),

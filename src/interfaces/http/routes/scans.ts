@@ -1,7 +1,12 @@
 import { Buffer } from 'node:buffer'
 import type { Readable } from 'node:stream'
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { spawn } from '../../../base/platform/coroutine.ts'
+import {
+  type Coroutine,
+  runInterruptible,
+  spawn,
+  suspend
+} from '../../../base/platform/coroutine.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import type { IdempotentRequest } from '../../../base/protocol/commands/idempotency.ts'
 import { failure } from '../../../base/protocol/errors.ts'
@@ -21,7 +26,6 @@ import { type GroupsQuery, pagesOfGroups } from '../../../client/routing/merged-
 import { deleteRangeAction } from '../../../core/auth/rules.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { loginOf } from '../access/credentials.ts'
-import type { BackendOf } from '../access/http-access.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
 import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
@@ -34,7 +38,6 @@ import { ResponseOutput, targetOf } from '../output/response-output.ts'
 import { encodeCursor, rangeOf, remainingSpan } from '../ranges.ts'
 import { requestReader } from '../request.ts'
 import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
-import { runSequence, type Sequence, step } from '../sequence.ts'
 import { scanInSession } from '../session-token.ts'
 import { type Change, type ChangeOutcome, runChange, serveChange } from '../stored-responses.ts'
 import { traceOf } from '../tracing.ts'
@@ -65,10 +68,6 @@ const NOT_HELD = { ok: false, failure: failure('too_large', 'the page does not f
 /** How much each scanned group adds to the default timeout. An idle node needs under 1 ms. */
 const TIMEOUT_MS_PER_GROUP = 5
 
-function defaultTimeoutMs(groups: number): number {
-  return Math.max(TIMEOUT_MS_DEFAULT, groups * TIMEOUT_MS_PER_GROUP)
-}
-
 type Page = Extract<MergedPage, { readonly ok: true }>
 
 interface PageFormat {
@@ -78,16 +77,14 @@ interface PageFormat {
 }
 
 export class ScanRoutes {
-  readonly #backend: BackendOf
   readonly #list: (reply: HttpReply) => Promise<void>
   readonly #slots = new ScanSlots(realClock, realTimers)
   /** The pages of a count are outside the output budget, so counts take turns. */
   readonly #countSlots = new ScanSlots(realClock, realTimers)
 
   /** `list` serves the scans that have a delimiter. */
-  constructor(backend: BackendOf, list: (reply: HttpReply) => Promise<void>) {
+  constructor(list: (reply: HttpReply) => Promise<void>) {
     this.#list = list
-    this.#backend = backend
   }
 
   read(request: HttpRequest, reply: HttpReply): void | Promise<void> {
@@ -98,19 +95,16 @@ export class ScanRoutes {
     const { consistency = 'strong', limit = PAGE_ENTRIES_DEFAULT } = query
     const range = rangeOf(query, encoding)
     const span = cursor === '' ? range.span : remainingSpan(range.span, cursor, reverse)
-    const backend = this.#backend(request)
+    const backend = request.backend()
     const session = readSession(reply, backend)
     const groups = groupsIn(backend, { ...range, span })
-    if (groups === undefined) {
-      sendError(reply, NO_MAP)
-      return
-    }
+    if (groups === undefined) return sendError(reply, NO_MAP)
     const isSession = consistency === 'session'
     const { readOptions, observedExpiry } = isSession
       ? scanInSession(session.state, groups)
       : { readOptions: { consistency }, observedExpiry: undefined }
     const scan = { groups, span, reverse, keysOnly, limit, ...readOptions }
-    const { timeout = defaultTimeoutMs(groups.length) } = query
+    const { timeout = Math.max(TIMEOUT_MS_DEFAULT, groups.length * TIMEOUT_MS_PER_GROUP) } = query
     runCancellable<MergedPage>(
       reply,
       (finish) => this.#scanWithinBudget(reply, scan, timeout, finish),
@@ -136,13 +130,10 @@ export class ScanRoutes {
 
   count(request: HttpRequest, reply: HttpReply): void {
     const { query, timeoutMs } = READERS.count(request)
-    const backend = this.#backend(request)
+    const backend = request.backend()
     const range = rangeOf(query, query.encoding)
     const groups = groupsIn(backend, range)
-    if (groups === undefined) {
-      sendError(reply, NO_MAP)
-      return
-    }
+    if (groups === undefined) return sendError(reply, NO_MAP)
     const scan = { groups, span: range.span, consistency: 'strong' } as const
     const deadline = realClock.monotonic() + timeoutMs
     const options = { timeoutMs, deadline, trace: traceOf(request) }
@@ -168,14 +159,11 @@ export class ScanRoutes {
     // Reject an empty prefix. Otherwise an unset variable in a user's script would delete all keys.
     if (prefix === '')
       throw new BadRequest('prefix is missing or empty; give the prefix of the keys to delete')
-    const backend = this.#backend(request)
-    const idempotencyKey = readIdempotencyKey(request, headers, () => backend.time())
+    const backend = request.backend()
+    const idempotencyKey = readIdempotencyKey(request, headers)
     const { span, ...range } = rangeOf({ prefix }, encoding)
     const groups = groupsIn(backend, { ...range, span })
-    if (groups === undefined) {
-      sendError(reply, NO_MAP)
-      return
-    }
+    if (groups === undefined) return sendError(reply, NO_MAP)
     const options = { timeoutMs, trace: traceOf(request) }
     // Authorize the whole range first, so that no refusal comes after some keys were deleted.
     const refusal = loginOf(request.raw)?.caller.authorize(deleteRangeAction(span), options.trace)
@@ -185,8 +173,8 @@ export class ScanRoutes {
     }
     const idempotency = idempotentRequestOf(idempotencyKey, 'deleteRange', span.start, {})
     const run: Change['run'] = (finish) =>
-      runSequence(deleteOnce(backend, { groups, span }, idempotency, options), finish)
-    serveChange(reply, backend, { idempotency, run }, options)
+      runInterruptible(deleteOnce(backend, { groups, span }, idempotency, options), finish)
+    serveChange(reply, { idempotency, run }, options)
   }
 
   #scanWithinBudget(
@@ -195,7 +183,7 @@ export class ScanRoutes {
     timeoutMs: number,
     finish: (page: MergedPage) => void
   ): Cancel {
-    const backend = this.#backend(request)
+    const backend = request.backend()
     const trace = traceOf(request)
     return new BudgetedRead<MergedPage>(targetOf(backend.output, raw), {
       timeoutMs,
@@ -236,7 +224,7 @@ function* deleteOnce(
   range: Parameters<typeof deleteRange>[1],
   idempotency: IdempotentRequest | undefined,
   options: RequestOptions
-): Sequence<ChangeOutcome> {
+): Coroutine<ChangeOutcome> {
   const context = contextOf(backend)
   const deadline = realClock.monotonic() + options.timeoutMs
   let keeps: ((entry: ScanEntry) => boolean) | undefined
@@ -257,7 +245,7 @@ function* deleteOnce(
     const partitions = backend.map()?.settings.partitions ?? 1
     keeps = ({ key, revision }) => revision > (counters.get(groupOf(key, partitions)) ?? 0)
   }
-  return yield* step((done) =>
+  return yield* suspend<ChangeOutcome>((done) =>
     deleteRange(context, range, { ...options, deadline, keeps }, (outcome) =>
       done(outcome.ok ? { ...outcome, body: { deleted: outcome.deleted } } : outcome)
     )
@@ -338,8 +326,8 @@ function jsonEntry(
   const name = encoding === undefined ? jsonBytes(key) : Buffer.from(key).toString('base64url')
   return {
     key: name,
-    ...(keysOnly ? {} : { value: encode(value) }),
+    ...(!keysOnly && { value: encode(value) }),
     revision,
-    ...(expiresInMs === undefined ? {} : { expiresIn: expiresInMs })
+    ...(expiresInMs !== undefined && { expiresIn: expiresInMs })
   }
 }

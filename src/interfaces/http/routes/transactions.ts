@@ -10,11 +10,10 @@ import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { TransactionOutcome } from '../../../client/operations/transactions/transaction-steps.ts'
 import { costOfAll } from '../../../client/routing/calls/cost.ts'
 import type { CallOutcome, MayHold, ObservedGroup } from '../../../client/routing/calls/types.ts'
-import type { BackendOf } from '../access/http-access.ts'
 import { admit } from '../admission.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
-import type { RequestBodies } from '../body.ts'
+import { readBody } from '../body.ts'
 import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { digestOfTransaction, readIdempotencyKey, transactIdempotent } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
@@ -46,68 +45,60 @@ type OnOutcome = (outcome: TransactionOutcome) => void
 
 const UNEXPECTED_RESULT = 'the partition returned an unexpected result for a transaction'
 
-export class TransactionRoutes {
-  readonly #backend: BackendOf
-  readonly #bodies: RequestBodies
+export const TRANSACTION_HANDLERS = { txn, txnState }
 
-  constructor(backend: BackendOf, bodies: RequestBodies) {
-    this.#backend = backend
-    this.#bodies = bodies
-  }
-
-  run(request: HttpRequest, reply: HttpReply): void {
-    const { query, headers, timeoutMs } = READERS.txn(request)
-    // Parse the idempotency key before reading the body, so that its deadline counts from the
-    // arrival of the headers.
-    const idempotencyKey = readIdempotencyKey(request, headers, () => this.#backend(request).time())
-    const limits = { bytesMax: TRANSACTION_BODY_BYTES_MAX, timeoutMs }
-    this.#bodies.read(request, reply, limits, (body, remainingMs) => {
-      const transaction = readTransaction(body, query.encoding)
-      const backend = this.#backend(request)
-      const session = readSession(reply, backend)
-      const trace = traceOf(request)
-      const start = (timeoutMs: number, mayHold: MayHold, end: OnOutcome): Cancel => {
-        const options = { timeoutMs, trace, mayHold }
-        if (idempotencyKey === undefined) return backend.transact(transaction, options, end)
-        const digest = digestOfTransaction(transaction)
-        return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, end)
-      }
-      const target = targetOf(backend.output, reply.raw)
-      const read = (timeoutMs: number, finish: OnOutcome): Cancel =>
-        new BudgetedRead(target, {
-          timeoutMs,
-          start,
-          mayHaveWritten: (outcome) => outcome.ok || outcome.failure.outcome !== 'not_applied',
-          done: finish,
-          fail: (failed) => finish(failedOutcome(failed))
-        }).start()
-      const cost = costOfAll([...transaction.steps, ...transaction.otherwise])
-      const work = { timeoutMs: remainingMs, cost, start: read, isRefusal, failed: failedOutcome }
-      const run = (finish: OnOutcome): Cancel => admit(backend, work, finish)
-      runCancellable(reply, run, (outcome) => sendOutcome(reply, outcome, session, target))
-    })
-  }
-
-  state(request: HttpRequest, reply: HttpReply): void {
-    const { timeoutMs } = READERS.txnState(request)
-    const of = readTransactionId(request.parameter)
-    const backend = this.#backend(request)
+function txn(request: HttpRequest, reply: HttpReply): void {
+  const { query, headers, timeoutMs } = READERS.txn(request)
+  // Parse the idempotency key before reading the body, so that its deadline counts from the
+  // arrival of the headers.
+  const idempotencyKey = readIdempotencyKey(request, headers)
+  const limits = { bytesMax: TRANSACTION_BODY_BYTES_MAX, timeoutMs }
+  readBody(reply, limits, (body, remainingMs) => {
+    const transaction = readTransaction(body, query.encoding)
+    const backend = request.backend()
     const session = readSession(reply, backend)
-    const partitions = backend.map()?.settings.partitions
-    if (partitions !== undefined && of.anchor > partitions) {
-      throw new BadRequest(
-        `the transaction id names partition ${partitionOfGroup(of.anchor)}, but there are only ` +
-          `${partitions} partitions; check that the id is from this cluster`
-      )
+    const trace = traceOf(request)
+    const start = (timeoutMs: number, mayHold: MayHold, end: OnOutcome): Cancel => {
+      const options = { timeoutMs, trace, mayHold }
+      if (idempotencyKey === undefined) return backend.transact(transaction, options, end)
+      const digest = digestOfTransaction(transaction)
+      return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, end)
     }
-    const options = { timeoutMs, trace: traceOf(request) }
-    const begin = (finish: (outcome: CallOutcome<'outcome'>) => void) =>
-      backend.call({ kind: 'outcome', of }, options, finish)
-    runCancellable(reply, begin, (outcome) => {
-      if (!outcome.ok) sendError(reply, outcome.failure)
-      else sendState(reply, outcome, { of, session })
-    })
+    const target = targetOf(backend.output, reply.raw)
+    const read = (timeoutMs: number, finish: OnOutcome): Cancel =>
+      new BudgetedRead(target, {
+        timeoutMs,
+        start,
+        mayHaveWritten: (outcome) => outcome.ok || outcome.failure.outcome !== 'not_applied',
+        done: finish,
+        fail: (failed) => finish(failedOutcome(failed))
+      }).start()
+    const cost = costOfAll([...transaction.steps, ...transaction.otherwise])
+    const work = { timeoutMs: remainingMs, cost, start: read, isRefusal, failed: failedOutcome }
+    const run = (finish: OnOutcome): Cancel => admit(backend, work, finish)
+    runCancellable(reply, run, (outcome) => sendOutcome(reply, outcome, session, target))
+  })
+}
+
+function txnState(request: HttpRequest, reply: HttpReply): void {
+  const { timeoutMs } = READERS.txnState(request)
+  const of = readTransactionId(request.parameter)
+  const backend = request.backend()
+  const session = readSession(reply, backend)
+  const partitions = backend.map()?.settings.partitions
+  if (partitions !== undefined && of.anchor > partitions) {
+    throw new BadRequest(
+      `the transaction id names partition ${partitionOfGroup(of.anchor)}, but there are only ` +
+        `${partitions} partitions; check that the id is from this cluster`
+    )
   }
+  const options = { timeoutMs, trace: traceOf(request) }
+  const begin = (finish: (outcome: CallOutcome<'outcome'>) => void) =>
+    backend.call({ kind: 'outcome', of }, options, finish)
+  runCancellable(reply, begin, (outcome) => {
+    if (!outcome.ok) sendError(reply, outcome.failure)
+    else sendState(reply, outcome, { of, session })
+  })
 }
 
 const failedOutcome = (failed: Failure): TransactionOutcome => ({

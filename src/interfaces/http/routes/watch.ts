@@ -10,7 +10,6 @@ import { parseMomentCursor } from '../../../client/operations/moments/moment-cur
 import type { PollSender } from '../../../client/operations/watches/watch-polls.ts'
 import type { WatchSpec } from '../../../client/operations/watches/watcher.ts'
 import { usageOf } from '../../../core/server/shares/shares.ts'
-import type { BackendOf } from '../access/http-access.ts'
 import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { HttpReply, HttpRequest } from '../exchange.ts'
@@ -33,15 +32,10 @@ const readChanges = requestReader(API.changes)
 
 /** Watches and change feeds, which count towards the same limit. */
 export class WatchRoutes {
-  readonly #backend: BackendOf
   readonly #streams = new Set<EventStream>()
   readonly #byPrincipal = new Holdings()
   readonly #polls = new SharedPolls(realTimers)
   #isClosed = false
-
-  constructor(backend: BackendOf) {
-    this.#backend = backend
-  }
 
   watch(request: HttpRequest, reply: HttpReply): void {
     const { query, headers, timeoutMs } = readWatch(request)
@@ -49,7 +43,7 @@ export class WatchRoutes {
     const { from, since: text } = startOf(query, headers['last-event-id'])
     const spec = { ...watchTarget(query, encoding), timeoutMs, from, initial, previous }
     this.#serve(reply, (output, onUpdate) => {
-      const backend = this.#backend(request)
+      const backend = request.backend()
       const sendPoll: PollSender = (poll, send, done) =>
         output.send(poll, (each, finish) => this.#polls.send(each, send, finish), done)
       const senders = { sendPoll, sendScan: output.send }
@@ -73,7 +67,7 @@ export class WatchRoutes {
       throw new BadRequest(`from must be the cursor of a feed or snapshot, not ${quoteValue(from)}`)
     const spec = { ...watchTarget(query, encoding), timeoutMs, initial, previous }
     this.#serve(reply, (_, onUpdate) => {
-      const backend = this.#backend(request)
+      const backend = request.backend()
       const partitions = spec.groupsOf(backend.map()?.settings.partitions ?? 1).length
       const output = (): ResponseOutput => this.#outputOf(reply)
       const format = { encoding, map: () => backend.map() }
@@ -96,7 +90,7 @@ export class WatchRoutes {
   }
 
   #outputOf({ request, raw }: HttpReply): ResponseOutput {
-    return ResponseOutput.of(targetOf(this.#backend(request).output, raw))
+    return ResponseOutput.of(targetOf(request.backend().output, raw))
   }
 
   #serve(reply: HttpReply, open: OpenEvents): void {
@@ -106,7 +100,7 @@ export class WatchRoutes {
       startEventStream(reply).end()
       return
     }
-    const { shares, caller } = this.#backend(request)
+    const { shares, caller } = request.backend()
     const principal = caller?.principal ?? ''
     const stream = new EventStream(reply, {
       output: () => this.#outputOf(reply),

@@ -21,7 +21,6 @@ async function serve(get: Handler) {
   const trusted = originsOf([], undefined)
   const access = new HttpAccess(backend, '127.0.0.1', undefined, trusted)
   const listener = requestListener({
-    backend,
     pipeline: new RequestPipeline(),
     metrics: new HttpMetrics(logger),
     trusted,
