@@ -1,3 +1,4 @@
+import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import { compareKeys, type KeyText, type LockOrder } from './queries.ts'
 
 /** A sorted list that keeps only the `limit` smallest items. */
@@ -20,15 +21,9 @@ export class FirstItems<T> {
   add(item: T): T | undefined {
     const { items, bound } = this
     if (bound !== undefined && this.#compare(item, bound) > 0) return undefined
-    let low = 0
-    for (let high = items.length; low < high;) {
-      const middle = (low + high) >>> 1
-      const order = this.#compare(items[middle] as T, item)
-      if (order === 0) return items[middle]
-      if (order < 0) low = middle + 1
-      else high = middle
-    }
-    items.splice(low, 0, item)
+    const at = indexOfFirst(items, (other) => this.#compare(other, item) >= 0)
+    if (at < items.length && this.#compare(items[at] as T, item) === 0) return items[at]
+    items.splice(at, 0, item)
     if (items.length > this.#limit) items.pop()
     return undefined
   }

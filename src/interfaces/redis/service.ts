@@ -1,4 +1,5 @@
 import type { Timers } from '../../base/platform/clock.ts'
+import { spawn } from '../../base/platform/coroutine.ts'
 import type { MeasureUsage } from '../../base/platform/resource-usage.ts'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
@@ -206,7 +207,7 @@ export class RedisService implements RedisExecutor {
   clearCatalog(prefix: string, done: OnReply): void {
     this.#deps.settings.refresh((failed) => {
       if (failed !== undefined) return done(failureReply(failed))
-      deleteKeys(this.#deps, CATALOG_DATABASE, `${prefix}*`, (error) => {
+      spawn(deleteKeys(this.#deps, CATALOG_DATABASE, `${prefix}*`), (error) => {
         this.broadcast.announce({ type: 'catalog-changed' }, () => done(error ?? OK))
       })
     })

@@ -1,3 +1,4 @@
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import { partitionOfGroup } from '../../../base/protocol/ids.ts'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
 import { decodeRecord, type KeyRecord } from '../../../base/protocol/keys/record.ts'
@@ -74,7 +75,7 @@ export class Listing {
     this.#lt = keyText(lt)
   }
 
-  run(replicas: readonly Replica[], done: (report: Reports['list']) => void): void {
+  *run(replicas: readonly Replica[]): Coroutine<Reports['list']> {
     const keys = replicas.reduce((sum, { state }) => sum + state.keyCount, 0)
     for (const replica of replicas.filter(({ state }) => state.keyCount > 0)) {
       const unread = { position: replica.position, found: [], next: this.#gte }
@@ -83,22 +84,15 @@ export class Listing {
       this.#cursors.push({ replica, progress, rows: FIRST_ROWS })
     }
     this.#narrow()
-    runTasks(
-      this.#cursors,
-      (cursor, finish) => this.#advance(cursor, finish),
-      () => done({ rows: this.#rows.items, keys, unfinished: this.#unfinished.size })
-    )
+    yield* runTasks(this.#cursors, (cursor) => this.#advance(cursor))
+    return { rows: this.#rows.items, keys, unfinished: this.#unfinished.size }
   }
 
-  #advance({ replica, progress, rows }: Cursor, finish: () => void): void {
+  *#advance({ replica, progress, rows }: Cursor): Coroutine {
     const lt = this.#lt
-    const isFinished = progress.next >= lt
-    if (
-      isFinished ||
-      this.#reader.elapsedMs >= (this.#filter.partialAfterMs ?? Number.POSITIVE_INFINITY)
-    ) {
-      if (!isFinished) this.#unfinished.add(replica)
-      finish()
+    if (progress.next >= lt) return
+    if (this.#reader.elapsedMs >= (this.#filter.partialAfterMs ?? Number.POSITIVE_INFINITY)) {
+      this.#unfinished.add(replica)
       return
     }
     const isLive = livenessIn(replica)
@@ -109,19 +103,17 @@ export class Listing {
         : undefined
     }
     const range = { gte: keyBytes(progress.next), lt: keyBytes(lt), skip }
-    this.#reader.read(replica, { range, limit: rows }, (page) => {
-      const found = this.#keysOf(page, isLive)
-      const folder = found.at(-1)?.folder
-      const reached = page.next === undefined ? lt : keyText(page.next)
-      const afterFolder = folder === undefined ? reached : keyText(this.#endOf(folder))
-      const next = compareKeys(afterFolder, reached) > 0 ? afterFolder : reached
-      const advanced = { position: progress.position, found: [...progress.found, ...found], next }
-      this.#cache.set(replica, advanced)
-      this.#add(replica, found)
-      this.#narrow()
-      this.#cursors.push({ replica, progress: advanced, rows: Math.min(2 * rows, ROWS_MAX) })
-      finish()
-    })
+    const page = yield* this.#reader.read(replica, { range, limit: rows })
+    const found = this.#keysOf(page, isLive)
+    const folder = found.at(-1)?.folder
+    const reached = page.next === undefined ? lt : keyText(page.next)
+    const afterFolder = folder === undefined ? reached : keyText(this.#endOf(folder))
+    const next = compareKeys(afterFolder, reached) > 0 ? afterFolder : reached
+    const advanced = { position: progress.position, found: [...progress.found, ...found], next }
+    this.#cache.set(replica, advanced)
+    this.#add(replica, found)
+    this.#narrow()
+    this.#cursors.push({ replica, progress: advanced, rows: Math.min(2 * rows, ROWS_MAX) })
   }
 
   /** Leaves out expired and flushed keys, and all but the first key of each folder. */
@@ -186,32 +178,21 @@ export class Listing {
  * Counts the keys under `prefix`. If there are more than `rowsMax`, estimates the total from the
  * disk space that the counted keys take.
  */
-export function countKeys(
+export function* countKeys(
   reader: StoreReader,
   replica: Replica,
-  { prefix, rowsMax }: CountTask,
-  done: (count: KeyCount) => void
-): void {
+  { prefix, rowsMax }: CountTask
+): Coroutine<KeyCount & Pick<CountTask, 'prefix'>> {
   const [gte, lt] = rowsBelow(prefix)
   const range = { gte, lt, isHeadEnough: hasShortHeader }
   const options = { range, limit: rowsMax, isOnlyPage: true, project: withoutValue }
-  reader.read(replica, options, ({ entries, next }) => {
-    const isLive = livenessIn(replica)
-    const keys = entries.filter(([rowKey, stored]) => isLive(rowKey, decodeRecord(stored))).length
-    if (next === undefined) {
-      done({ keys, accuracy: 'exact' })
-      return
-    }
-    reader.estimateBytes(replica, { gte, lt: next }, (countedBytes) => {
-      reader.estimateBytes(replica, { gte, lt }, (bytes) => {
-        // Do not cap the estimate at the partition's key count, which the caller must not learn.
-        const estimate = (keys * bytes) / countedBytes
-        done(
-          countedBytes < SAMPLE_BYTES_MIN
-            ? { keys, accuracy: 'at-least' }
-            : { keys: estimate, accuracy: 'estimate' }
-        )
-      })
-    })
-  })
+  const { entries, next } = yield* reader.read(replica, options)
+  const isLive = livenessIn(replica)
+  const keys = entries.filter(([rowKey, stored]) => isLive(rowKey, decodeRecord(stored))).length
+  if (next === undefined) return { prefix, keys, accuracy: 'exact' }
+  const countedBytes = yield* reader.estimateBytes(replica, { gte, lt: next })
+  if (countedBytes < SAMPLE_BYTES_MIN) return { prefix, keys, accuracy: 'at-least' }
+  const bytes = yield* reader.estimateBytes(replica, { gte, lt })
+  // Do not cap the estimate at the partition's key count, which the caller must not learn.
+  return { prefix, keys: (keys * bytes) / countedBytes, accuracy: 'estimate' }
 }

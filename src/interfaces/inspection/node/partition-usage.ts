@@ -1,10 +1,10 @@
-import { type Coroutine, suspend } from '../../../base/platform/coroutine.ts'
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import { partitionOfGroup, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { Cause } from '../../../base/protocol/inspection/causes.ts'
 import { RECENT_MS, REQUEST_HOLD_MS } from '../../../base/protocol/timing.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import type { ReporterDeps } from '../ports.ts'
-import type { PartitionReport, Reports } from '../queries.ts'
+import type { PartitionReport } from '../queries.ts'
 import { SizeCauseSearch } from './size-causes.ts'
 import type { PartitionSizes } from './sizes.ts'
 import type { StoreReader } from './store-reader.ts'
@@ -30,15 +30,13 @@ export class PartitionUsageReporter {
     this.#sizes = sizes
   }
 
-  *report(reader: StoreReader, done: (reports: readonly PartitionReport[]) => void): Coroutine {
+  *report(reader: StoreReader): Coroutine<readonly PartitionReport[]> {
     const { nodeReplicas, requests, clock } = this.#deps
     const now = clock.monotonic()
     const led = [...nodeReplicas.replicas()].filter(
       ({ group, isLeader, hasState }) => group !== SYSTEM_GROUP && isLeader && hasState
     )
-    const sizes = yield* suspend<Reports['sizes']>((end) =>
-      this.#sizes.report(reader, led, now, end)
-    )
+    const sizes = yield* this.#sizes.report(reader, led, now)
     const largestFirst = sizes
       .map(([, keys, bytes], i) => ({ replica: led[i] as Replica, keys, bytes }))
       .sort((a, b) => b.bytes - a.bytes)
@@ -51,12 +49,12 @@ export class PartitionUsageReporter {
       const cause = yield* new SizeCauseSearch(reader, replica).run()
       this.#causes.set(replica, { at: now, bytes, cause })
     }
-    done([
+    return [
       ...Array.from(requests.work.recent(now), ([partition, work]) => ({ partition, work })),
       ...largestFirst.map(({ replica, keys, bytes }, i) => {
         const cause = i < SEARCHED_PARTITIONS_MAX ? this.#causes.get(replica)?.cause : undefined
         return { partition: partitionOfGroup(replica.group), size: { keys, bytes, cause } }
       })
-    ])
+    ]
   }
 }

@@ -1,4 +1,4 @@
-import { runCoroutine } from '../../../base/platform/coroutine.ts'
+import { spawn } from '../../../base/platform/coroutine.ts'
 import { RELEASE } from '../../../base/platform/release.ts'
 import { PARTITION_BYTES } from '../../../base/protocol/cluster/partition-sizes.ts'
 import { type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -89,22 +89,16 @@ export class Reporter {
     const replicas = [...this.#deps.nodeReplicas.replicas()].filter(
       ({ group, hasState }) => group !== SYSTEM_GROUP && hasState
     )
-    const query = { groups: replicas.map(({ group }) => group) }
-    this.#handle('sizes', query, {
-      replicas,
-      reader: new StoreReader(this.#deps, responder),
-      done: (report) => {
-        const sizes = new Map(report.map(([group, , bytes]) => [group, bytes]))
-        respondWith(responder, PARTITION_BYTES.encode(sizes))
-      }
+    const reader = new StoreReader(this.#deps, responder)
+    spawn(this.#sizes.report(reader, replicas, this.#deps.clock.monotonic()), (report) => {
+      const sizes = new Map(report.map(([group, , bytes]) => [group, bytes]))
+      respondWith(responder, PARTITION_BYTES.encode(sizes))
     })
   }
 
   servePartitionUsage(responder: Responder): void {
     const reader = new StoreReader(this.#deps, responder)
-    runCoroutine(
-      this.#usage.report(reader, (reports) => respondWith(responder, encodeJson(reports)))
-    )
+    spawn(this.#usage.report(reader), (reports) => respondWith(responder, encodeJson(reports)))
   }
 
   #handle<T extends QueryType>(type: T, query: Queries[T], context: Context<T>): void {
@@ -126,7 +120,7 @@ export class Reporter {
       this.#load.read((rates) => done({ rates, oversized }))
     },
     sizes: (_query, { reader, replicas, done }) =>
-      this.#sizes.report(reader, replicas, this.#deps.clock.monotonic(), done),
+      spawn(this.#sizes.report(reader, replicas, this.#deps.clock.monotonic()), done),
     locks: (filter, { replicas, done }) => done(reportLocks(replicas, filter)),
     transactions: ({ limit }, { replicas, done }) => done(reportTransactions(replicas, limit)),
     queues: ({ limit }, { replicas, done }) => done(this.#deps.reportQueues(limit, replicas)),
@@ -134,19 +128,13 @@ export class Reporter {
       done(reportChanges(this.#deps.nodeReplicas.watches, replicas, query)),
     list: (filter, { reader, replicas, done }) => {
       const cached = this.#listings.of(filter, this.#deps.clock.monotonic())
-      new Listing(reader, cached, filter).run(replicas, done)
+      spawn(new Listing(reader, cached, filter).run(replicas), done)
     },
     count: ({ tasks, groups }, { reader, replicas, done }) => {
-      const counts: Reports['count'][number][] = []
-      runTasks(
-        tasks,
-        (task, finish) =>
-          countKeys(reader, replicas[groups.indexOf(task.group)] as Replica, task, (count) => {
-            counts.push({ ...count, prefix: task.prefix })
-            finish()
-          }),
-        () => done(counts)
+      const counting = runTasks(tasks, (task) =>
+        countKeys(reader, replicas[groups.indexOf(task.group)] as Replica, task)
       )
+      spawn(counting, done)
     },
     lead: (query, { done }) => done({ isLeader: this.#lead(query) })
   }

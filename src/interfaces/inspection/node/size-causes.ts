@@ -1,4 +1,4 @@
-import { type Coroutine, suspend } from '../../../base/platform/coroutine.ts'
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { sum } from '../../../base/platform/sum.ts'
 import { concatBytes } from '../../../base/protocol/bytes.ts'
@@ -71,9 +71,7 @@ export class SizeCauseSearch {
     const first = rows[0]?.[0].slice()
     const last = (yield* this.#read({ ...heads, reverse: true }, 1))[0]?.[0].slice()
     if (first === undefined || last === undefined) return
-    const stored = yield* suspend<number>((done) =>
-      this.#reader.estimateBytes(this.#replica, range, done)
-    )
+    const stored = yield* this.#reader.estimateBytes(this.#replica, range)
     const bytes = Math.max(stored, sum(rows.map(([key, value]) => key.length + value.length)))
     const cause = yield* this.#causeOfRow(first)
     const isPure = isSameCause(cause, yield* this.#causeOfRow(last))
@@ -88,12 +86,8 @@ export class SizeCauseSearch {
     return owner && causeOfKey(keyText(owner[1].subarray(HASH_BYTES)))
   }
 
-  #read(range: KeyRange, limit: number): Coroutine<RangePage['entries']> {
-    return suspend((done) =>
-      this.#reader.read(this.#replica, { range, limit, isOnlyPage: true }, (page) =>
-        done(page.entries)
-      )
-    )
+  *#read(range: KeyRange, limit: number): Coroutine<RangePage['entries']> {
+    return (yield* this.#reader.read(this.#replica, { range, limit, isOnlyPage: true })).entries
   }
 }
 

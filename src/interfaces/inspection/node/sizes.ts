@@ -1,3 +1,5 @@
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
+import { sumOf } from '../../../base/platform/sum.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
 import { ALL_PAGES_SPAN } from '../../../core/state/redis/pages.ts'
 import { dataSpan } from '../../../core/state/rows/row-keys.ts'
@@ -32,35 +34,31 @@ interface Size {
  * The row of a large Redis value does not show its size, so its pages are added to that estimate.
  */
 export class PartitionSizes {
-  readonly #sizes = new WeakMap<Replica, Size>()
+  readonly #sizes = new WeakMap<Replica, Size>();
 
-  report(
+  *report(
     reader: StoreReader,
     replicas: readonly Replica[],
-    now: number,
-    done: (report: Reports['sizes']) => void
-  ): void {
+    now: number
+  ): Coroutine<Reports['sizes']> {
     const outdated = replicas
       .filter((replica) => this.#isOutdated(replica, now))
       .sort((a, b) => b.state.keyCount - a.state.keyCount)
-    const respond = (): void =>
-      done(replicas.map((one) => [one.group, one.state.keyCount, this.#sizes.get(one)?.bytes ?? 0]))
-    sampleRowBytes(reader, outdated.slice(0, SAMPLED_PARTITIONS_MAX), (rowBytes) => {
-      const typical = medianOf([...rowBytes.values()])
-      const pageBytes = new Map<Replica, number>()
-      const measure = (replica: Replica, finish: () => void): void =>
-        reader.estimateBytes(replica, ALL_ROWS, (storedBytes) => {
-          const { keyCount: keys, applied } = replica.state
-          const sampled = Math.round(keys * (rowBytes.get(replica) ?? typical))
-          const bytes =
-            keys === 0 ? 0 : Math.max(storedBytes, sampled + (pageBytes.get(replica) ?? 0))
-          this.#sizes.set(replica, { at: now, applied: applied.index, keys, bytes })
-          finish()
-        })
-      addPageBytes(reader, outdated.slice(0, PAGED_PARTITIONS_MAX), pageBytes, () =>
-        runTasks(outdated, measure, respond, ESTIMATES_MAX)
-      )
-    })
+    const sampled = outdated.slice(0, SAMPLED_PARTITIONS_MAX)
+    const rowBytes = yield* runTasks(sampled, (replica) => sampleRowBytes(reader, replica))
+    const paged = outdated.slice(0, PAGED_PARTITIONS_MAX)
+    const budget = { bytesLeft: PAGE_BYTES_MAX }
+    const pageBytes = yield* runTasks(paged, (replica) => readPageBytes(reader, replica, budget))
+    const estimate = (replica: Replica) => reader.estimateBytes(replica, ALL_ROWS)
+    const storedBytes = yield* runTasks(outdated, estimate, ESTIMATES_MAX)
+    const typical = medianOf(rowBytes)
+    for (const [i, replica] of outdated.entries()) {
+      const { keyCount: keys, applied } = replica.state
+      const readBytes = Math.round(keys * (rowBytes[i] ?? typical)) + (pageBytes[i] ?? 0)
+      const bytes = keys === 0 ? 0 : Math.max(storedBytes[i] ?? 0, readBytes)
+      this.#sizes.set(replica, { at: now, applied: applied.index, keys, bytes })
+    }
+    return replicas.map((one) => [one.group, one.state.keyCount, this.#sizes.get(one)?.bytes ?? 0])
   }
 
   #isOutdated(replica: Replica, now: number): boolean {
@@ -72,44 +70,31 @@ export class PartitionSizes {
   }
 }
 
-/** Estimates the average size of a row in each replica. */
-function sampleRowBytes(
-  reader: StoreReader,
-  replicas: readonly Replica[],
-  done: (rowBytes: ReadonlyMap<Replica, number>) => void
-): void {
-  const rowBytes = new Map<Replica, number>()
+/** Estimates the average size of a row. */
+function* sampleRowBytes(reader: StoreReader, replica: Replica): Coroutine<number> {
   const [gte, lt] = dataSpan({ start: new Uint8Array(0), end: undefined })
-  const sample = (replica: Replica, finish: () => void): void =>
-    reader.read(replica, { range: { gte, lt }, limit: SAMPLE_ROWS, isOnlyPage: true }, (page) => {
-      const keys = Math.max(1, replica.state.keyCount)
-      rowBytes.set(replica, extrapolate(page, keys) / keys)
-      finish()
-    })
-  runTasks(replicas, sample, () => done(rowBytes))
+  const options = { range: { gte, lt }, limit: SAMPLE_ROWS, isOnlyPage: true }
+  const page = yield* reader.read(replica, options)
+  const keys = Math.max(1, replica.state.keyCount)
+  return extrapolate(page, keys) / keys
 }
 
-/** Adds the sizes of each replica's pages to `sums`, until PAGE_BYTES_MAX have been read. */
-function addPageBytes(
+/** Adds up the sizes of the replica's pages, until the budget of all replicas is used up. */
+function* readPageBytes(
   reader: StoreReader,
-  replicas: readonly Replica[],
-  sums: Map<Replica, number>,
-  done: () => void
-): void {
+  replica: Replica,
+  budget: { bytesLeft: number }
+): Coroutine<number> {
   let total = 0
-  const read = (replica: Replica, gte: Uint8Array | undefined, finish: () => void): void => {
-    if (gte === undefined || total >= PAGE_BYTES_MAX) {
-      finish()
-      return
-    }
-    reader.read(replica, { range: { ...ALL_PAGES_SPAN, gte }, limit: PAGES_PER_READ }, (page) => {
-      const bytes = page.entries.reduce((sum, [key, value]) => sum + key.length + value.length, 0)
-      total += bytes
-      sums.set(replica, (sums.get(replica) ?? 0) + bytes)
-      read(replica, page.next, finish)
-    })
+  for (let gte: Uint8Array | undefined = ALL_PAGES_SPAN.gte; gte && budget.bytesLeft > 0;) {
+    const range = { ...ALL_PAGES_SPAN, gte }
+    const page: RangePage = yield* reader.read(replica, { range, limit: PAGES_PER_READ })
+    const bytes = sumOf(page.entries, ([key, value]) => key.length + value.length)
+    budget.bytesLeft -= bytes
+    total += bytes
+    gte = page.next
   }
-  runTasks(replicas, (replica, finish) => read(replica, ALL_PAGES_SPAN.gte, finish), done)
+  return total
 }
 
 const medianOf = (values: readonly number[]): number =>

@@ -1,3 +1,4 @@
+import { type Coroutine, inParallel, suspend } from '../../../base/platform/coroutine.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { type GroupId, groupName } from '../../../base/protocol/ids.ts'
 import type { Replica } from '../../../core/replication/replica.ts'
@@ -30,16 +31,20 @@ export class StoreReader {
     return this.#deps.clock.monotonic() - this.#startedAt
   }
 
-  read(replica: Replica, options: RangeOptions, done: (page: RangePage) => void): void {
-    if (!this.#mayContinue(replica)) return
-    replica.tryPeek()?.range(options, (page) => {
-      if (page === undefined) this.#responder.respond(notReadable(replica.group))
-      else if (this.#mayContinue(replica)) done(page)
+  read(replica: Replica, options: RangeOptions): Coroutine<RangePage> {
+    return suspend((done) => {
+      if (!this.#mayContinue(replica)) return
+      replica.tryPeek()?.range(options, (page) => {
+        if (page === undefined) this.#responder.respond(notReadable(replica.group))
+        else if (this.#mayContinue(replica)) done(page)
+      })
     })
   }
 
-  estimateBytes(replica: Replica, range: KeyRange, done: (bytes: number) => void): void {
-    if (this.#mayContinue(replica)) this.#deps.cache.estimateBytes(replica.group, range, done)
+  estimateBytes(replica: Replica, range: KeyRange): Coroutine<number> {
+    return suspend((done) => {
+      if (this.#mayContinue(replica)) this.#deps.cache.estimateBytes(replica.group, range, done)
+    })
   }
 
   #mayContinue({ group, hasState }: Replica): boolean {
@@ -50,26 +55,15 @@ export class StoreReader {
   }
 }
 
-/** Runs all tasks, a few at a time. `run` may append to `tasks`, and may finish synchronously. */
-export function runTasks<T>(
-  tasks: readonly T[],
-  run: (task: T, finish: () => void) => void,
-  done: () => void,
+/** Runs all tasks, a few at a time, and returns their results. `run` may append to `tasks`. */
+export function* runTasks<Task, Result>(
+  tasks: readonly Task[],
+  run: (task: Task) => Coroutine<Result>,
   runningMax = READS_MAX
-): void {
-  let started = 0
-  let finished = 0
-  let isStarting = false
-  const finish = (): void => {
-    finished++
-    if (!isStarting) startMore()
-  }
-  const startMore = (): void => {
-    isStarting = true
-    while (started < tasks.length && started - finished < runningMax)
-      run(tasks[started++] as T, finish)
-    isStarting = false
-    if (finished === tasks.length) done()
-  }
-  startMore()
+): Coroutine<Result[]> {
+  const results: Result[] = []
+  yield* inParallel(tasks, runningMax, run, (result, at) => {
+    results[at] = result
+  })
+  return results
 }

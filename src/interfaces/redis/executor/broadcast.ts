@@ -200,11 +200,7 @@ function* partsOf({ type, messages, position }: Publication): Iterable<Publicati
   for (let at = 0; at < messages.length; at += MESSAGES_PER_TURN) {
     const end = at + MESSAGES_PER_TURN
     const hasMore = end < messages.length
-    yield {
-      type,
-      messages: messages.slice(at, end),
-      position: position && { ...position, hasMore }
-    }
+    yield { type, messages: messages.slice(at, end), position: { ...position, hasMore } }
   }
 }
 

@@ -1,4 +1,5 @@
 import { unreachable } from '../../../base/platform/assert.ts'
+import { type Coroutine, spawn } from '../../../base/platform/coroutine.ts'
 import { type Call, type Input, inputName } from '../../../client/redis/call.ts'
 import type { ByteString, Reply } from '../../../client/redis/reply.ts'
 import { errorReply, isArrayReply } from '../../../client/redis/reply.ts'
@@ -41,23 +42,19 @@ export function supplyInput(supplier: Supplier, call: Call, input: Input, done: 
   const { deps, runLocally } = supplier
   const { principal } = call
   const later: OnReply = (reply) => deps.context.timers.soon(() => done(reply))
-  const withSettings = (run: () => void): void =>
-    deps.settings.refresh((failed) => (failed === undefined ? run() : done(failureReply(failed))))
+  const withSettings = (supply: Coroutine<Reply>): void =>
+    deps.settings.refresh((failed) => (failed ? done(failureReply(failed)) : spawn(supply, done)))
   switch (input.type) {
     case 'keys':
-      withSettings(() => listForCall(deps, { ...input, principal }, done))
-      return
+      return withSettings(listForCall(deps, { ...input, principal }))
     case 'scan':
-      withSettings(() => scanKeys(deps, { ...input, principal, type: undefined }, done))
-      return
-    case 'command':
-      if (input.argv[0] === 'dbsize')
-        withSettings(() => countKeys(deps, { ...input, principal }, done))
-      else if (input.argv[0] === 'randomkey')
-        withSettings(() => sampleForCall(deps, { ...input, principal }, done))
-      else if (runLocally === undefined) later(NO_SERVER)
-      else runLocally(input.argv, later)
-      return
+      return withSettings(scanKeys(deps, { ...input, principal, type: undefined }))
+    case 'command': {
+      const [name] = input.argv
+      if (name === 'dbsize') return withSettings(countKeys(deps, { ...input, principal }))
+      if (name === 'randomkey') return withSettings(sampleForCall(deps, { ...input, principal }))
+      return runLocally === undefined ? later(NO_SERVER) : runLocally(input.argv, later)
+    }
     case 'subscriptions': {
       const { channels } = input
       const [attempts = 0] = (call.inputs?.get(inputName(input)) ?? []) as readonly number[]
@@ -78,26 +75,20 @@ export function supplyInput(supplier: Supplier, call: Call, input: Input, done: 
   }
 }
 
-function listForCall(deps: ExecutorDeps, selection: KeySelection, done: OnReply): void {
+function* listForCall(deps: ExecutorDeps, selection: KeySelection): Coroutine<Reply> {
+  const count = selection.pattern === '*' ? ((yield* storedCount(deps, selection)) ?? 0) : 0
+  if (typeof count !== 'number') return count
+  if (count > LISTING_KEYS_MAX) return TOO_MANY_KEYS
   const all: ByteString[] = []
-  const onKeys = (keys: readonly ByteString[]): Reply | undefined =>
+  const error = yield* listKeys(deps, selection, (keys) =>
     all.push(...keys) > LISTING_KEYS_MAX ? TOO_MANY_KEYS : undefined
-  const list = (): void => listKeys(deps, selection, onKeys, (error) => done(error ?? all))
-  if (selection.pattern !== '*') list()
-  else {
-    storedCount(deps, selection, (count = 0) => {
-      if (typeof count !== 'number') done(count)
-      else if (count > LISTING_KEYS_MAX) done(TOO_MANY_KEYS)
-      else list()
-    })
-  }
+  )
+  return error ?? all
 }
 
 /** Returns no keys if the call should list them instead. */
-function sampleForCall(deps: ExecutorDeps, scope: Scope, done: OnReply): void {
-  storedCount(deps, scope, (count = Infinity) => {
-    if (typeof count !== 'number') done(count)
-    else if (count <= UNSAMPLED_KEYS_MAX) done([])
-    else sampleKeys(deps, scope, SAMPLE_KEYS, done)
-  })
+function* sampleForCall(deps: ExecutorDeps, scope: Scope): Coroutine<Reply> {
+  const count = (yield* storedCount(deps, scope)) ?? Infinity
+  if (typeof count !== 'number') return count
+  return count <= UNSAMPLED_KEYS_MAX ? [] : yield* sampleKeys(deps, scope, SAMPLE_KEYS)
 }

@@ -1,3 +1,4 @@
+import { spawn } from '../../../base/platform/coroutine.ts'
 import { GUARANTEED_BYTES, type Reservation } from '../../../base/platform/output-budget.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
@@ -172,7 +173,7 @@ export class Pipeline implements RedisSession, TaskOwner {
     const nodeCommand = NODE_COMMANDS.get(command.spec.name)
     if (nodeCommand)
       task.action = (onReply) =>
-        nodeCommand(this.deps, { ...task.call, waiter: task }, argv, onReply)
+        spawn(nodeCommand(this.deps, { ...task.call, waiter: task }, argv), onReply)
   }
 
   exec(database: number, commands: readonly Argv[], done: OnReply): void {

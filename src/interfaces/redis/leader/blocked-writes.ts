@@ -11,8 +11,6 @@ import type { Queued } from './write-request.ts'
 /** A node that has not answered by then delays the partition's writes no longer. */
 const CONFIRM_MS_MAX = 100
 
-interface BlockedDeps extends TimeDeps {}
-
 interface Confirmation {
   /** For each origin that has yet to answer, the request whose poll has been ended. */
   readonly asked: Map<string, Queued>
@@ -30,7 +28,7 @@ const awaitedType = ({ program }: Queued) => program.runs[0]?.[0]?.resumes?.type
  */
 export class BlockedWrites {
   readonly #replica: Replica
-  readonly #deps: BlockedDeps
+  readonly #deps: TimeDeps
   readonly #lists = new WaitLists<Queued>()
   readonly #byName = new Map<string, Queued>()
   /** The keys that have changed since their blocked calls were last tried. */
@@ -42,7 +40,7 @@ export class BlockedWrites {
   #confirmation: Confirmation | undefined
   #remoteCount = 0
 
-  constructor(replica: Replica, deps: BlockedDeps) {
+  constructor(replica: Replica, deps: TimeDeps) {
     this.#replica = replica
     this.#deps = deps
   }

@@ -1,6 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { LARGE_BYTES_MIN, LargeKeys } from '../../../base/platform/large-keys.ts'
-import { Malformed } from '../../../base/protocol/bytes.ts'
+import { Malformed, unlessMalformed } from '../../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../../base/protocol/commands/command.ts'
 import { groupsOf } from '../../../base/protocol/commands/operations.ts'
 import { type GroupId, groupName, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -321,20 +321,13 @@ export class LeaderService {
   }
 
   #partition(replica: Replica): Partition {
-    let partition = this.#partitions.get(replica)
-    if (partition === undefined) {
+    return this.#partitions.getOrInsertComputed(replica, () => {
       const layout = new KeyLayout(NO_PLACEMENTS, this.#deps.partitions())
       const times = new TimeSequence()
       const writes = new WriteQueue(replica, this.#deps, layout, times)
-      partition = {
-        times,
-        reads: new ReadQueue(replica, this.#deps.timers),
-        writes,
-        polls: new ChangePolls(replica)
-      }
-      this.#partitions.set(replica, partition)
-    }
-    return partition
+      const reads = new ReadQueue(replica, this.#deps.timers)
+      return { times, reads, writes, polls: new ChangePolls(replica) }
+    })
   }
 }
 
@@ -367,10 +360,5 @@ function withoutRenumbering(responder: Responder): Responder {
 
 /** False for a malformed command, which the request handler rejects. */
 function hasPart(command: Uint8Array, group: GroupId): boolean {
-  try {
-    return groupsOf(decodeCommand(command).operation).includes(group)
-  } catch (error) {
-    if (error instanceof Malformed) return false
-    throw error
-  }
+  return unlessMalformed(() => groupsOf(decodeCommand(command).operation))?.includes(group) ?? false
 }

@@ -93,16 +93,16 @@ export class LongWriteRows implements AsyncRows {
   }
 
   loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {
-    this.#prefetcher.forRows(this.#replica, storedKeys, [], () => this.#loadKeys(storedKeys, done))
+    this.#prefetcher.forRows(this.#replica, storedKeys, [], () => done(this.#keys(storedKeys)))
   }
 
   loadPages(...[storedKey, numbers, done]: Parameters<AsyncRows['loadPages']>): void {
-    const load = (): void => this.#loadPages(storedKey, numbers, done)
+    const load = (): void => done(this.#pages(storedKey, numbers))
     this.#prefetcher.forRows(this.#replica, [storedKey], numbers, load)
   }
 
-  #loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {
-    if (this.hasChanged) return done(undefined)
+  #keys(storedKeys: readonly ByteString[]): (FetchedKey | Outcome)[] | undefined {
+    if (this.hasChanged) return undefined
     const keys: (FetchedKey | Outcome)[] = []
     let bytes = 0
     for (const storedKey of storedKeys) {
@@ -111,14 +111,13 @@ export class LongWriteRows implements AsyncRows {
       keys.push(key)
       if ('head' in key) bytes += key.head?.bytes.length ?? 0
     }
-    done(this.hasChanged ? undefined : keys)
+    return this.hasChanged ? undefined : keys
   }
 
-  #loadPages(...[storedKey, numbers, done]: Parameters<AsyncRows['loadPages']>): void {
+  #pages(storedKey: ByteString, numbers: readonly number[]) {
     if (this.hasChanged) {
       probe('redis: a key of a long write changes')
-      done(undefined)
-      return
+      return undefined
     }
     const pageSet = this.#loaded.get(storedKey) ?? ''
     const pages: (Uint8Array | undefined)[] = []
@@ -129,7 +128,7 @@ export class LongWriteRows implements AsyncRows {
       pages.push(page)
       bytes += page?.length ?? 0
     }
-    done(pages)
+    return pages
   }
 
   #load(storedKey: ByteString): FetchedKey | Outcome {

@@ -64,10 +64,8 @@ export function evaluateJob(job: Job, ask: Ask, worker: WorkerDeps): JobResult {
 function catalogOf(ask: Ask): RunnerDeps['catalog'] {
   const entries = new Map<string, string | undefined>()
   return {
-    get: (name) => {
-      if (!entries.has(name)) entries.set(name, ask({ type: 'catalog', name }).texts?.[0])
-      return entries.get(name)
-    },
+    get: (name) =>
+      entries.getOrInsertComputed(name, () => ask({ type: 'catalog', name }).texts?.[0]),
     set: (name, value) => entries.set(name, value)
   }
 }

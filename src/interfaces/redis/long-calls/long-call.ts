@@ -37,19 +37,10 @@ export interface AsyncRows {
   ): void
 }
 
-export interface LongCall
-  extends Pick<
-    Job,
-    | 'partitions'
-    | 'group'
-    | 'seed'
-    | 'lastUs'
-    | 'roomBytes'
-    | 'readsMax'
-    | 'chunkRowsMax'
-    | 'withLookups'
-    | 'isResp3'
-  > {
+/** The fields of a job that come from its rows and from the node. */
+type DerivedField = 'program' | 'time' | 'applied' | 'spaceProblems' | keyof LongCallDeps
+
+export interface LongCall extends Omit<Job, DerivedField> {
   readonly call: Call
   readonly settings: Settings
   readonly rows: AsyncRows

@@ -153,14 +153,11 @@ export class PopBatch implements OutcomeWaiter {
   /** Loads no further key into the draft, because the commit would then have to check it. */
   #absentKeys({ draft, keyspace }: Evaluation): readonly ByteString[] {
     const { database, keys } = this.#source
-    const absent: ByteString[] = []
-    for (const [key, storedKey] of keys) {
-      const exists = draft.isLoaded(database, key)
+    const exists = (key: ByteString, storedKey: ByteString): boolean =>
+      draft.isLoaded(database, key)
         ? keyspace.has(key)
         : this.#rows.load(storedKey).head !== undefined
-      if (!exists) absent.push(storedKey)
-    }
-    return absent
+    return [...keys].flatMap(([key, storedKey]) => (exists(key, storedKey) ? [] : storedKey))
   }
 
   #commit({ reads, written, writes }: Changes, result: BatchResult): void {

@@ -25,15 +25,11 @@ export class PopQueues {
   /** Calls none of the pop's callbacks synchronously. */
   add(pop: Pop): Wait {
     const name = this.#queueName(pop)
-    return (this.#queues.get(name) ?? this.#open(name, pop)).add(pop)
-  }
-
-  #open(name: string, first: Pop): PopQueue {
-    const pacer = this.#pacers.get(name) ?? new BatchPacer(this.#shared.deps.random)
-    const queue = new PopQueue(this.#shared, first, pacer, () => this.#queues.delete(name))
-    this.#pacers.set(name, pacer)
-    this.#queues.set(name, queue)
-    return queue
+    const open = (): PopQueue => {
+      const pacer = this.#pacers.getOrCreate(name, () => new BatchPacer(this.#shared.deps.random))
+      return new PopQueue(this.#shared, pop, pacer, () => this.#queues.delete(name))
+    }
+    return this.#queues.getOrInsertComputed(name, open).add(pop)
   }
 
   /**
