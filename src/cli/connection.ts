@@ -52,6 +52,15 @@ export async function permittedView(
   throw errorOf(view.refusal)
 }
 
+const NOTICES = {
+  onWaiting: (situation: string) =>
+    printMessage(`waiting for the cluster (${situation}); use --no-wait to fail immediately`),
+  onOutOfReach: (addresses: readonly string[]) => {
+    const list = addresses.join('; ')
+    printMessage(`some nodes cannot be dialled, so other nodes forward requests to them: ${list}`)
+  }
+}
+
 async function open(connection: ConnectionSettings, signal: AbortSignal, isTool: boolean) {
   const seeds = connection.seeds?.some(isUrl)
     ? await (await import('./url-seeds.ts')).resolveUrlSeeds(connection, signal)
@@ -67,20 +76,5 @@ async function open(connection: ConnectionSettings, signal: AbortSignal, isTool:
     wait: waits,
     signal
   }
-  if (isQuiet) return await openClient(options, {}, isTool)
-  return await openClient(
-    options,
-    {
-      onWaiting: (situation) => {
-        printMessage(`waiting for the cluster (${situation}); use --no-wait to fail immediately`)
-      },
-      onOutOfReach: (addresses) => {
-        const list = addresses.join('; ')
-        printMessage(
-          `some nodes cannot be dialled, so other nodes forward requests to them: ${list}`
-        )
-      }
-    },
-    isTool
-  )
+  return await openClient(options, isQuiet ? {} : NOTICES, isTool)
 }

@@ -1,5 +1,5 @@
 import type { Timers } from './clock.ts'
-import { GUARANTEED_BYTES, STALL_MS_MAX } from './output-budget.ts'
+import { countPerKind, GUARANTEED_BYTES, STALL_MS_MAX } from './output-budget.ts'
 
 /** A sender that moves less than this within STALL_MS_MAX has stalled. */
 export const PROGRESS_BYTES_MIN = 16 * 1024
@@ -59,9 +59,9 @@ export class InputBudget {
   /** Claims that had to wait. */
   waits = 0
   /** Requests that did not fit and could not wait. */
-  readonly rejected = countPerKind()
+  readonly rejected = countPerKind(INPUT_KINDS)
   /** Stalled senders that were aborted. */
-  readonly closed = countPerKind()
+  readonly closed = countPerKind(INPUT_KINDS)
   readonly #timers: Pick<Timers, 'soon'>
   readonly #holders = new Set<Claim>()
   /** In the order in which they are served. */
@@ -219,8 +219,4 @@ export class InputBudget {
     // An overdraft that a callback releases must go to the longest waiter, in the next pass.
     for (const callback of callbacks) callback()
   }
-}
-
-function countPerKind(): Record<InputKind, number> {
-  return Object.fromEntries(INPUT_KINDS.map((kind) => [kind, 0])) as Record<InputKind, number>
 }

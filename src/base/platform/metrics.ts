@@ -1,3 +1,5 @@
+import { sum } from './sum.ts'
+
 /** `labels` holds the label values in the order of `Metric.labels`. */
 export interface Sample {
   readonly labels: readonly string[]
@@ -29,13 +31,8 @@ export const LATENCY_MS: readonly number[] = [
 export const BATCH_SIZES: readonly number[] = [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024]
 
 export interface OperationStats {
-  readonly outcomes: ReadonlyMap<string, number>
-  /** In milliseconds. */
-  readonly latency: Histogram
-}
-
-interface Row {
   readonly outcomes: Map<string, number>
+  /** In milliseconds. */
   readonly latency: Histogram
 }
 
@@ -110,15 +107,13 @@ export class Histogram {
   }
 
   get count(): number {
-    let count = 0
-    for (const bucket of this.counts) count += bucket
-    return count
+    return sum(this.counts)
   }
 }
 
 /** Counts operations by kind and outcome. Both are labels and must come from small fixed sets. */
 export class OperationMetrics {
-  readonly #rows = new Map<string, Row>()
+  readonly #rows = new Map<string, OperationStats>()
 
   record(kind: string, outcome: string, ms: number): void {
     const row = this.#rows.get(kind) ?? this.#addRow(kind)
@@ -148,7 +143,7 @@ export class OperationMetrics {
     return [...this.#rows].map(([kind, row]) => ({ labels: [...prefix, kind], value: row.latency }))
   }
 
-  #addRow(kind: string): Row {
+  #addRow(kind: string): OperationStats {
     const row = { outcomes: new Map<string, number>(), latency: new Histogram() }
     this.#rows.set(kind, row)
     return row

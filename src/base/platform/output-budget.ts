@@ -60,7 +60,7 @@ export class OutputBudget {
   readonly bytesMax: number
   /** Reservations that had to wait. */
   waits = 0
-  readonly closed = countPerKind()
+  readonly closed = countPerKind(OUTPUT_KINDS)
   readonly #clock: Pick<Clock, 'monotonic'>
   readonly #timers: Pick<Timers, 'soon'>
   readonly #holders = new Set<OutputAccount>()
@@ -254,6 +254,6 @@ function isFull({ connection, heldBytes }: OutputAccount, bytes: number): boolea
   return heldBytes > GUARANTEED_BYTES && heldBytes + bytes > bytesMax
 }
 
-function countPerKind(): Record<OutputKind, number> {
-  return Object.fromEntries(OUTPUT_KINDS.map((kind) => [kind, 0])) as Record<OutputKind, number>
+export function countPerKind<Kind extends string>(kinds: readonly Kind[]): Record<Kind, number> {
+  return Object.fromEntries(kinds.map((kind) => [kind, 0])) as Record<Kind, number>
 }

@@ -2,10 +2,9 @@ import { errorCode } from './errors.ts'
 import type { MeasureUsage } from './resource-usage.ts'
 import type { BusyMs } from './utilization.ts'
 
-export function cpuMs(): number {
-  const { user, system } = process.cpuUsage()
-  return (user + system) / 1_000
-}
+const totalMs = ({ user, system }: NodeJS.CpuUsage): number => (user + system) / 1_000
+
+export const cpuMs = (): number => totalMs(process.cpuUsage())
 
 /**
  * As in `performance.eventLoopUtilization`, and unlike CPU time, this includes synchronous I/O and
@@ -32,16 +31,11 @@ export function coreWaitMs(): number {
 
 export const residentBytes = (): number | undefined => ifAvailable(process.memoryUsage.rss)
 
-function threadCpuMs(): number {
-  const { user, system } = process.threadCpuUsage()
-  return (user + system) / 1_000
-}
-
 export const measureThread: MeasureUsage = () => {
   // Load `node:v8` lazily, so that it does not slow the start of nodes that run no Redis scripts.
   const heap = process.getBuiltinModule('node:v8').getHeapStatistics()
   return {
-    cpuMs: threadCpuMs(),
+    cpuMs: totalMs(process.threadCpuUsage()),
     heapBytes: heap.used_heap_size + heap.external_memory,
     heapBytesMax: heap.heap_size_limit
   }

@@ -217,14 +217,8 @@ export class ByteReader {
 
   u32(): number {
     this.#need(4)
-    const buffer = this.#buffer
-    const at = this.#offset
     this.#offset += 4
-    const low =
-      ((buffer[at + 1] as number) << 16) |
-      ((buffer[at + 2] as number) << 8) |
-      (buffer[at + 3] as number)
-    return (buffer[at] as number) * 0x100_0000 + low
+    return u32At(this.#buffer, this.#offset - 4) >>> 0
   }
 
   f64(): number {

@@ -7,6 +7,7 @@ import { formatToken } from '../../client/auth/token.ts'
 import { readMap } from '../../core/mesh/identity/identity.ts'
 import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { InvalidOptions } from '../../node/options.ts'
+import type { ConnectionSettings } from '../client-settings.ts'
 import type { CommandResult, Invocation } from '../result.ts'
 import { currentPolicyOf } from './changes.ts'
 import { createToken } from './users.ts'
@@ -22,10 +23,7 @@ export function recover(invocation: Invocation): Promise<CommandResult> {
 }
 
 /** Only reads from the data directory, so the node may be running. */
-function credentialsIn(data: string): {
-  readonly token: string
-  readonly seeds: readonly string[]
-} {
+function credentialsIn(data: string): Pick<ConnectionSettings, 'token' | 'seeds'> {
   const { nodeKey, policy } = readDataDirectory(data)
   const [identityKey] = policy.identityKeys
   const seeds = policy.listeners.flatMap(({ addresses }) => addresses)

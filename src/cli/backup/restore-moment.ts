@@ -23,7 +23,7 @@ import { incomplete } from '../incomplete.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { kebab } from '../settings.ts'
 import { escapeControls } from '../table.ts'
 import { ChangeSummary, LISTED_DEFAULT } from './change-summary.ts'
@@ -132,18 +132,9 @@ async function run(job: Job): Promise<CommandResult> {
     return await write(job, planned)
   const command = repeatCommand(values, moment.cursor)
   const report = [...planned.lines(), effect, ...warnings, `to restore this moment: ${command}`]
-  return {
-    json: () => ({
-      ...moment,
-      dryRun: true,
-      ...planned.counts,
-      changes: planned.json(),
-      command,
-      warnings
-    }),
-    plain: () => (isDryRun ? report.join('\n') : 'nothing was changed'),
-    exitCode: isDryRun ? EXIT.done : EXIT.no
-  }
+  const changes = planned.json()
+  const json = { ...moment, dryRun: true, ...planned.counts, changes, command, warnings }
+  return doneWith(json, isDryRun ? report.join('\n') : 'nothing was changed', isDryRun)
 }
 
 /** Rejects if a transaction would lose a part. A dry run gets that as a warning. */
@@ -174,19 +165,10 @@ async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
   const canUndo = !(await isDropped(router, target, undoing.undoCursor))
   const notes = canUndo ? [...undoWarnings(job, done)] : [NO_UNDO]
   const outcome = `restored ${moment.time}: ${done.describe('past')}${rest}`
-  return {
-    json: () => ({
-      ...moment,
-      dryRun: false,
-      ...done.counts,
-      skipped,
-      ...(canUndo && undoing),
-      warnings: [...tally.skips, ...warnings, ...notes]
-    }),
-    plain: () =>
-      [outcome, ...notes, ...(canUndo ? [`to undo this: ${undoing.undo}`] : [])].join('\n'),
-    exitCode: skipped > 0 ? EXIT.no : EXIT.done
-  }
+  const json = { ...moment, dryRun: false, ...done.counts, skipped, ...(canUndo && undoing) }
+  const lines = [outcome, ...notes, ...(canUndo ? [`to undo this: ${undoing.undo}`] : [])]
+  const all = [...tally.skips, ...warnings, ...notes]
+  return doneWith({ ...json, warnings: all }, lines.join('\n'), skipped === 0)
 }
 
 async function writeChanges(job: Job, planned: ChangeSummary, warnings: string[]) {

@@ -8,13 +8,13 @@ import { formatMomentCursor } from '../../client/operations/moments/moment-curso
 import { Undo, type WindowSummary } from '../../layers/backup/undo/undo.ts'
 import { quoteKey } from '../../layers/loading/selection.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { confirmChanges } from '../confirm.ts'
+import { confirmChanges, DECLINED } from '../confirm.ts'
 import { withRouter } from '../connection.ts'
 import { incomplete } from '../incomplete.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { LISTED_DEFAULT } from './change-summary.ts'
 import { stampOf } from './moment.ts'
 import { readChoice } from './names.ts'
@@ -70,10 +70,8 @@ async function run(job: Job, undoing: Undo): Promise<CommandResult> {
   const cursorOf = (stamp: Stamp): string => formatMomentCursor(map, stamp)
   const command = repeatUndoCommand(values, cursorOf(job.since), cursorOf(job.until))
   const window = { since: isoOf(job, job.since), until: isoOf(job, job.until), command }
-  if (!isDryRun && !(await isConfirmed(job, summary))) {
-    const json = () => ({ ...window, dryRun: false, reverted: 0 })
-    return { json, plain: () => 'nothing was changed', exitCode: EXIT.no }
-  }
+  if (!isDryRun && !(await isConfirmed(job, summary)))
+    return { ...DECLINED, json: () => ({ ...window, dryRun: false, reverted: 0 }) }
   const advice = `finish it with "${command}"`
   if (!isDryRun) printMessage(`if the undo is interrupted, ${advice}`)
   const limit = (values.get('limit') as number | undefined) ?? LISTED_DEFAULT
@@ -90,12 +88,9 @@ async function run(job: Job, undoing: Undo): Promise<CommandResult> {
       throw errorOf(failure('forbidden', `${errorMessage(error)}; ${PERMISSIONS}`))
     throw isDryRun ? error : incomplete('undo', error, signal, advice)
   })
-  return {
-    json: () => ({ ...window, dryRun: isDryRun, ...report.json() }),
-    plain: () =>
-      [...report.lines(isDryRun), ...(isDryRun ? [`to do this: ${command}`] : [])].join('\n'),
-    exitCode: report.counts.skipped > 0 && !isDryRun ? EXIT.no : EXIT.done
-  }
+  const lines = [...report.lines(isDryRun), ...(isDryRun ? [`to do this: ${command}`] : [])]
+  const json = { ...window, dryRun: isDryRun, ...report.json() }
+  return doneWith(json, lines.join('\n'), isDryRun || report.counts.skipped === 0)
 }
 
 const describeLag = (sourceTime: number): string =>

@@ -3,7 +3,7 @@ import { BackupReader, InvalidBackup } from '../../layers/backup-files/file-read
 import { type BackupFile, InputFiles, requireComplete } from '../data-files/input-files.ts'
 import { printFailure } from '../output.ts'
 import { type Progress, withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type StreamedResult } from '../result.ts'
+import { type CommandResult, doneWith, EXIT, type StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { namesArchive } from './archive/location.ts'
 import { verifyLocation } from './archive/verify.ts'
@@ -24,10 +24,8 @@ export async function verify(
     const display = { label: 'verifying', isQuiet: isJson }
     const reports = await withProgress(display, (progress) => readAll(files, progress))
     for (const chain of chains) requireComplete(chain)
-    return {
-      json: () => ({ ok: true, files: reports.map(reportJson) }),
-      plain: () => reports.map((report) => `ok ${reportLine(report)}`).join('\n')
-    }
+    const plain = reports.map((report) => `ok ${reportLine(report)}`).join('\n')
+    return doneWith({ ok: true, files: reports.map(reportJson) }, plain)
   } catch (error) {
     if (!(error instanceof InvalidBackup)) throw error
     await printFailure(error, isJson)

@@ -5,7 +5,7 @@ import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { computePlan, lackOfRoom } from '../../core/placement/status/preview.ts'
 import { readUsage } from '../../interfaces/inspection/cluster/usage.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { applyChange, isPlacementSettled } from './change.ts'
 
 /** The map stores the shares of the work in millionths. */
@@ -27,10 +27,8 @@ export async function balance(invocation: Invocation): Promise<CommandResult> {
   })
   const subject = moves === 1 ? '1 partition' : `${moves} partitions`
   const verb = isPlacementSettled(placement) ? 'moved' : 'will move'
-  return {
-    json: () => ({ epoch: placement.view.map.epoch, moves }),
-    plain: () => (moves === 0 ? 'no move would relieve a node by 5% or more' : `${subject} ${verb}`)
-  }
+  const plain = moves === 0 ? 'no move would relieve a node by 5% or more' : `${subject} ${verb}`
+  return doneWith({ epoch: placement.view.map.epoch, moves }, plain)
 }
 
 /** Throws KeyMeshError if the load is unknown. */

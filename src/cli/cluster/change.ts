@@ -24,10 +24,10 @@ import { layoutOf, targetOf } from '../../core/placement/target.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage, writeStdout } from '../output.ts'
-import { type CommandResult, doneWith, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { MoveEstimate } from './move-estimate.ts'
 import { pause } from './poll.ts'
-import { LOGS_CHANGING, shortNames, shortNodeNames } from './status.ts'
+import { LOGS_CHANGING, pluralize, shortNames, shortNodeNames } from './status.ts'
 
 type NodeChange = 'drain' | 'undrain' | 'remove'
 
@@ -87,12 +87,8 @@ export async function wait({ values, connection, signal }: Invocation): Promise<
     return waitForMoves(router, placement, { signal, showsProgress, isDone })
   })
   const { length: waiting } = last.waiting
-  return {
-    json: () => ({ epoch: last.view.map.epoch, waiting }),
-    plain: () =>
-      waiting === 0 ? 'all moves have finished' : describeBlockers(last.view).join('\n'),
-    exitCode: waiting === 0 ? EXIT.done : EXIT.no
-  }
+  const plain = waiting === 0 ? 'all moves have finished' : describeBlockers(last.view).join('\n')
+  return doneWith({ epoch: last.view.map.epoch, waiting }, plain, waiting === 0)
 }
 
 /**
@@ -155,20 +151,16 @@ export async function upgrade(invocation: Invocation): Promise<CommandResult> {
   const { epoch, clusterVersion } = view.map
   if (!invocation.connection.isQuiet) printMessage(BACKUP_ADVICE)
   const already = clusterVersion === previousVersion ? 'already ' : ''
-  return {
-    json: () => ({ epoch, settings: settingsStatus(view) }),
-    plain: () => `the cluster is ${already}at version ${clusterVersion}`
-  }
+  const plain = `the cluster is ${already}at version ${clusterVersion}`
+  return doneWith({ epoch, settings: settingsStatus(view) }, plain)
 }
 
 export async function regroup(invocation: Invocation): Promise<CommandResult> {
   const { view, waiting } = await applyChange(invocation, () => ({ type: 'regroup' }))
   const sets = countSets(layoutOf(view.map, targetOf(view.map)))
   const verb = invocation.values.get('wait') === true && waiting.length === 0 ? 'are' : 'will be'
-  return {
-    json: () => ({ epoch: view.map.epoch, sets }),
-    plain: () => `the partitions ${verb} on ${sets} ${sets === 1 ? 'set' : 'sets'} of nodes`
-  }
+  const plain = `the partitions ${verb} on ${pluralize(sets, 'set', 'sets')} of nodes`
+  return doneWith({ epoch: view.map.epoch, sets }, plain)
 }
 
 function nodeChangeResult(type: NodeChange, id: NodeId, view: ClusterView): CommandResult {

@@ -261,31 +261,19 @@ export function describeProblems(summary: Summary): readonly string[] {
   const { nodes, partitions, system, brokenLinks } = summary
   const { withoutLeader, degraded, lagging = 0, discarded = 0 } = partitions
   const problems: string[] = []
-  if (withoutLeader.length > 0) {
-    problems.push(
-      `${pluralize(withoutLeader.length, 'partition has', 'partitions have')} no leader`
-    )
+  const add = (count: number | undefined, one: string, many: string, state: string): void => {
+    if (count !== undefined && count > 0) problems.push(`${pluralize(count, one, many)} ${state}`)
   }
-  if (nodes.down.length > 0)
-    problems.push(`${pluralize(nodes.down.length, 'node is', 'nodes are')} down`)
-  if (nodes.withoutRoom.length > 0) {
-    problems.push(`${pluralize(nodes.withoutRoom.length, 'disk is', 'disks are')} almost full`)
-  }
-  if (nodes.stalled !== undefined)
-    problems.push(`${pluralize(nodes.stalled.length, 'disk is', 'disks are')} stalled`)
-  if (nodes.losingPackets !== undefined)
-    problems.push(`${pluralize(nodes.losingPackets.length, 'node loses', 'nodes lose')} packets`)
-  if (brokenLinks !== undefined)
-    problems.push(`${pluralize(brokenLinks.length, 'link is', 'links are')} broken`)
-  const have = (count: number): string => pluralize(count, 'partition has', 'partitions have')
-  if (discarded > 0) problems.push(`${have(discarded)} a replica without data`)
-  if (lagging > discarded) problems.push(`${have(lagging - discarded)} a lagging replica`)
+  add(withoutLeader.length, 'partition has', 'partitions have', 'no leader')
+  add(nodes.down.length, 'node is', 'nodes are', 'down')
+  add(nodes.withoutRoom.length, 'disk is', 'disks are', 'almost full')
+  add(nodes.stalled?.length, 'disk is', 'disks are', 'stalled')
+  add(nodes.losingPackets?.length, 'node loses', 'nodes lose', 'packets')
+  add(brokenLinks?.length, 'link is', 'links are', 'broken')
+  add(discarded, 'partition has', 'partitions have', 'a replica without data')
+  add(lagging - discarded, 'partition has', 'partitions have', 'a lagging replica')
   if (lagging === 0 && summary.lagging) problems.push('the system group has a lagging replica')
-  if (degraded > 0) {
-    problems.push(
-      `${pluralize(degraded, 'partition has', 'partitions have')} fewer replicas than configured`
-    )
-  }
+  add(degraded, 'partition has', 'partitions have', 'fewer replicas than configured')
   if (system !== 'serving') problems.push(`the system group is ${system}`)
   return problems.length > 0 ? problems : ['all nodes are up, all partitions have a leader']
 }

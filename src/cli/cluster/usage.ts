@@ -9,7 +9,7 @@ import {
 import { type ClusterUsage, readUsage } from '../../interfaces/inspection/cluster/usage.ts'
 import { keyBytes } from '../../interfaces/inspection/queries.ts'
 import { permittedView, withRouter } from '../connection.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { formatCell, formatTable } from '../table.ts'
 
 const ROWS_MAX = 10
@@ -52,10 +52,8 @@ export async function topPartitions({ connection, signal }: Invocation): Promise
   const { partitions, unreachable } = usage
   const table =
     partitions.length === 0 ? 'no partition has data or work' : formatPartitions(partitions)
-  return {
-    json: () => ({ partitions: partitionsJson(usage), unreachable }),
-    plain: () => [table, ...notCounted(unreachable)].join('\n\n')
-  }
+  const plain = [table, ...notCounted(unreachable)].join('\n\n')
+  return doneWith({ partitions: partitionsJson(usage), unreachable }, plain)
 }
 
 const notCounted = (nodes: readonly string[]): readonly string[] =>

@@ -2,7 +2,7 @@ import { isWeight, WEIGHT_TEXT } from '../../base/protocol/cluster/preferences.t
 import { clusterStatus } from '../../core/placement/status/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster-map/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { applyChange, resolveNodeName } from './change.ts'
 import { shortNodeNames } from './status.ts'
 
@@ -19,10 +19,8 @@ export async function weight(invocation: Invocation): Promise<CommandResult> {
     candidateNodes(view.map.nodes).length <= view.map.settings.replicas
       ? 'every node holds every partition, so only leaders move'
       : 'spreading replicas over zones and machines comes before weights'
-  return {
-    json: () => status.nodes.find(({ id }) => id === node),
-    plain: () => `${shortNodeNames(status)(node)} has weight ${value}; ${note}`
-  }
+  const json = status.nodes.find(({ id }) => id === node)
+  return doneWith(json, `${shortNodeNames(status)(node)} has weight ${value}; ${note}`)
 }
 
 /** `source` names the argument for the error message. */

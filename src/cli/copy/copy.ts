@@ -23,7 +23,6 @@ import {
 } from '../result.ts'
 import { kebab, readCredentials } from '../settings.ts'
 
-const RECONNECT_MS = RETRY_MS
 const REPORT_MS = 10_000
 
 interface Observer {
@@ -99,7 +98,7 @@ async function whenReachable(
       if (!connection.waits || !isTemporary(error)) throw error
       onProgress({ type: 'waiting', changes: 0, error })
     }
-    await pause(RECONNECT_MS)
+    await pause(RETRY_MS)
   }
 }
 

@@ -4,7 +4,7 @@ import { Store, StoreState } from '../../layers/files/store.ts'
 import { withClient } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { escapeControls } from '../table.ts'
 
 interface Report {
@@ -27,11 +27,8 @@ const DESCRIPTIONS: Readonly<Record<Problem['kind'], string>> = {
 /** `keymesh files check`. */
 export async function check(invocation: Invocation): Promise<CommandResult> {
   const report = await run(invocation)
-  return {
-    json: () => report,
-    plain: () => [...report.problems.map(describe), summaryOf(report, invocation)].join('\n'),
-    exitCode: report.found === report.repaired ? EXIT.done : EXIT.no
-  }
+  const plain = [...report.problems.map(describe), summaryOf(report, invocation)].join('\n')
+  return doneWith(report, plain, report.found === report.repaired)
 }
 
 function run({ values, connection, signal }: Invocation): Promise<Report> {

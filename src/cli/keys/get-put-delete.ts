@@ -1,6 +1,6 @@
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
-import type { Consistency, Deleted, Written } from '../../client/api/api.ts'
+import type { Consistency, Deleted } from '../../client/api/api.ts'
 import type { Entry } from '../../client/api/key-api.ts'
 import { groupsOf, resolveRange } from '../../client/calls/arguments.ts'
 import { toPromise } from '../../client/calls/promises.ts'
@@ -42,13 +42,8 @@ export async function get({
 
 export function getResult(name: string, entry: Entry<Uint8Array>): CommandResult {
   const { value, revision, expiresIn } = entry
-  return {
-    json: () => {
-      const expiry = expiresIn === undefined ? {} : { expiresIn }
-      return { key: name, value: jsonBytes(value), revision, ...expiry }
-    },
-    plain: () => value
-  }
+  const json = () => ({ key: name, value: jsonBytes(value), revision, expiresIn })
+  return { json, plain: () => value }
 }
 
 /** `keymesh put KEY VALUE`; a VALUE of `-` is standard input. */
@@ -65,12 +60,9 @@ export async function put({
     text === STDIN
       ? await readStdinValue(signal)
       : argumentBytes('VALUE', text, 'use - to read a binary value from standard input')
-  return putResult(
-    await withClient(connection, signal, (kv, call) => kv.put(key, value, { ...call, ...options }))
+  const { revision } = await withClient(connection, signal, (kv, call) =>
+    kv.put(key, value, { ...call, ...options })
   )
-}
-
-function putResult({ revision }: Written): CommandResult {
   return doneWith({ revision }, `written at revision ${revision}`)
 }
 

@@ -72,8 +72,7 @@ function jsonFormat(isBase64url: boolean): ListFormat<ScanItem> {
     const { keyBytes, revision, expiresIn } = item
     const key = isBase64url ? base64url(keyBytes) : jsonBytes(keyBytes)
     const value = 'value' in item ? { value: jsonBytes(item.value) } : {}
-    const expiry = expiresIn === undefined ? {} : { expiresIn }
-    return JSON.stringify({ key, ...value, revision, ...expiry })
+    return JSON.stringify({ key, ...value, revision, expiresIn })
   })
 }
 

@@ -112,10 +112,6 @@ function formatRevision(result: StepResult): string {
 
 function formatResult(result: StepResult): string {
   switch (result.type) {
-    case 'written':
-      return 'written'
-    case 'deleted':
-      return 'deleted'
     case 'absent':
       return 'was not there'
     case 'counted':

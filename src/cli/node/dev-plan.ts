@@ -1,5 +1,6 @@
+import { once } from 'node:events'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
-import { createServer, type Server } from 'node:net'
+import { type AddressInfo, createServer, type Server } from 'node:net'
 import { join } from 'node:path'
 import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { isOwnFile } from '../../node/data-directory.ts'
@@ -186,17 +187,13 @@ class FreePorts {
     for (const server of this.#servers) server.close()
   }
 
-  #listen(host: string, port: number): Promise<number | undefined> {
-    const server = createServer()
-    return new Promise((resolve) => {
-      // On an error, `reserve` falls back to any free port. If the error persists, the node reports
-      // it at startup.
-      server.once('error', () => resolve(undefined))
-      server.listen({ host, port, exclusive: true }, () => {
-        this.#servers.push(server)
-        const address = server.address()
-        resolve(typeof address === 'object' ? address?.port : undefined)
-      })
-    })
+  async #listen(host: string, port: number): Promise<number | undefined> {
+    const server = createServer().listen({ host, port, exclusive: true })
+    // On an error, `reserve` falls back to any free port. If the error persists, the node reports
+    // it at startup.
+    const [{ status }] = await Promise.allSettled([once(server, 'listening')])
+    if (status === 'rejected') return undefined
+    this.#servers.push(server)
+    return (server.address() as AddressInfo).port
   }
 }

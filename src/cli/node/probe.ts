@@ -2,7 +2,7 @@ import { errorMessage } from '../../base/platform/errors.ts'
 import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { checkHostPort, type HttpAddress, InvalidOptions } from '../../node/options.ts'
 import { getText } from '../http-get.ts'
-import { type CommandResult, EXIT } from '../result.ts'
+import { type CommandResult, doneWith } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { escapeControls } from '../table.ts'
 
@@ -16,12 +16,9 @@ export async function probe(values: SettingValues): Promise<CommandResult> {
   const reasons = await reasonsAt(url).catch((error: unknown) => [
     `no answer from ${url.origin}: ${errorMessage(Object(error).cause ?? error)}`
   ])
-  const isOk = reasons.length === 0
-  return {
-    json: () => (isOk ? { [state]: true } : { [state]: false, reasons }),
-    plain: () => (isOk ? state : `not ${state}: ${escapeControls(reasons.join('; '))}`),
-    exitCode: isOk ? EXIT.done : EXIT.no
-  }
+  if (reasons.length === 0) return doneWith({ [state]: true }, state)
+  const plain = `not ${state}: ${escapeControls(reasons.join('; '))}`
+  return doneWith({ [state]: false, reasons }, plain, false)
 }
 
 function originOf(values: SettingValues): string {

@@ -7,7 +7,7 @@ import { queue } from '../../layers/queue/queue.ts'
 import { withClient } from '../connection.ts'
 import { argumentBytes, readStdinValue } from '../input.ts'
 import { formatCount } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation, type StreamedResult } from '../result.ts'
 import { jsonList, lines, printItems } from '../streamed-output.ts'
 import { formatBytes } from '../table.ts'
 
@@ -38,29 +38,25 @@ export async function add(invocation: Invocation): Promise<CommandResult> {
   const id = await withQueue(invocation, (jobs, call) =>
     jobs.add(value, { ...call, delay, rerun, ...(key !== undefined && { key }) })
   )
-  return { json: () => ({ id }), plain: () => id }
+  return doneWith({ id }, id)
 }
 
 export async function cancel(invocation: Invocation): Promise<CommandResult> {
   const [, key = ''] = invocation.args
   const cancelled = await withQueue(invocation, (jobs, call) => jobs.cancel(key, call))
-  return {
-    json: () => ({ cancelled }),
-    plain: () => (cancelled ? 'cancelled' : `no pending job has the key ${JSON.stringify(key)}`),
-    exitCode: cancelled ? EXIT.done : EXIT.no
-  }
+  const plain = cancelled ? 'cancelled' : `no pending job has the key ${JSON.stringify(key)}`
+  return doneWith({ cancelled }, plain, cancelled)
 }
 
 export async function retryAll(invocation: Invocation): Promise<CommandResult> {
   const retried = await withQueue(invocation, (jobs, call) => jobs.retryAll(call))
-  const plain = `retried ${formatCount(retried, 'dead letter')}`
-  return { json: () => ({ retried }), plain: () => plain }
+  return doneWith({ retried }, `retried ${formatCount(retried, 'dead letter')}`)
 }
 
 export async function counts(invocation: Invocation): Promise<CommandResult> {
   const result = await withQueue(invocation, (jobs, call) => jobs.counts(call))
   const plain = `${result.pending} pending (${result.delayed} delayed), ${result.dead} dead`
-  return { json: () => result, plain: () => plain }
+  return doneWith(result, plain)
 }
 
 export function dead(invocation: Invocation): Promise<StreamedResult> {
@@ -85,9 +81,6 @@ export async function removeDead(
   const count = ids.length - missing.length
   const verb = method === 'retry' ? 'retried' : 'discarded'
   const notes = missing.map((id) => `\nthere is no dead letter ${JSON.stringify(id)}`)
-  return {
-    json: () => ({ [verb]: count, missing }),
-    plain: () => `${verb} ${formatCount(count, 'dead letter')}${notes.join('')}`,
-    exitCode: missing.length === 0 ? EXIT.done : EXIT.no
-  }
+  const plain = `${verb} ${formatCount(count, 'dead letter')}${notes.join('')}`
+  return doneWith({ [verb]: count, missing }, plain, missing.length === 0)
 }

@@ -12,7 +12,7 @@ import { fetchReport } from '../../interfaces/inspection/cluster/usage.ts'
 import { NODE_QUEUE_REPORT, REPORTED_QUEUES_MAX } from '../../interfaces/queues/node-report.ts'
 import { permittedView, withRouter } from '../connection.ts'
 import { formatCount } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { type Columns, formatBytes, formatTable } from '../table.ts'
 
 const POLL_MS = 250
@@ -40,8 +40,7 @@ export async function list({ connection, signal }: Invocation): Promise<CommandR
       signal.throwIfAborted()
     }
   })
-  const exitCode = report.missingPartitions === 0 ? EXIT.done : EXIT.no
-  return { json: () => report, plain: () => formatQueues(report), exitCode }
+  return doneWith(report, formatQueues(report), report.missingPartitions === 0)
 }
 
 async function readQueues(
@@ -57,10 +56,8 @@ async function readQueues(
   )
   const reports = bodies.flatMap((body) => (body ? NODE_QUEUE_REPORT.decode(body) : []))
   // While its leader changes, a partition is in no report, or in two.
-  const byGroup = Map.groupBy(
-    reports.flatMap(({ groups }) => groups),
-    (group) => group
-  )
+  const groups = reports.flatMap((report) => report.groups)
+  const byGroup = Map.groupBy(groups, (group) => group)
   const covered = [...byGroup.values()].filter(({ length }) => length === 1).length
   const uncounted = sum(reports.map(({ missingPartitions }) => missingPartitions))
   return {

@@ -12,7 +12,7 @@ import { incomplete } from '../incomplete.ts'
 import { parseKeyPart } from '../input.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, type Progress, withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { formatCell } from '../table.ts'
 import { isUnsupportedCommand, SourceConnection } from './source-connection.ts'
 import { parseSourceUrl } from './source-url.ts'
@@ -124,11 +124,8 @@ class Importer {
     const { count } = this.#expiries
     const fields = count === 0 ? '' : `, with ${formatCount(count, 'expiring hash field')}`
     const rest = fields + (failed === 0 ? '' : `; ${formatCount(failed, 'key')} failed`)
-    return {
-      json: () => ({ keys, failed, dryRun }),
-      plain: () => `${dryRun ? 'would import' : 'imported'} ${formatCount(keys, 'key')}${rest}`,
-      exitCode: failed === 0 && this.#isComplete ? EXIT.done : EXIT.no
-    }
+    const plain = `${dryRun ? 'would import' : 'imported'} ${formatCount(keys, 'key')}${rest}`
+    return doneWith({ keys, failed, dryRun }, plain, failed === 0 && this.#isComplete)
   }
 
   #leaveOut(what: string): void {

@@ -80,12 +80,8 @@ async function* readHash(
 ): AsyncGenerator<Write> {
   for await (const items of scanPages(source, 'hscan', key)) {
     const pairs = pairsOf(items)
-    const ttls = await readTtls(
-      source,
-      key,
-      pairs.map(([field]) => field),
-      expiries
-    )
+    const fields = pairs.map(([field]) => field)
+    const ttls = await readTtls(source, key, fields, expiries)
     for (const [at, [field, value]] of pairs.entries()) {
       const ttl = ttls[at] ?? '-1'
       if (ttl === '-1') yield ['hset', field, value]

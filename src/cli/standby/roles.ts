@@ -8,7 +8,7 @@ import { partitionsOf } from '../../layers/moments/cluster.ts'
 import { readRole } from '../../layers/moments/seals.ts'
 import { type Promoted, promote } from '../../layers/sealed-cluster/promote.ts'
 import { switchRoles } from '../../layers/standby/switch-roles.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { isoTime, nameOf, requireConsent, withBoth, withCluster } from './clusters.ts'
 import { noticesOf } from './report.ts'
 
@@ -25,19 +25,10 @@ export async function promoteCommand(invocation: Invocation): Promise<CommandRes
       throw isTemporary(error) || invocation.signal.aborted ? unfinished('promotion', error) : error
     })
   })
-  const { promotion, time, isPartial, wasStandby } = promoted
-  return {
-    json: () => ({
-      promoted: wasStandby,
-      source: promotion?.source,
-      time: promotion && time,
-      partial: isPartial
-    }),
-    plain: () =>
-      wasStandby
-        ? `promoted: the cluster accepts writes, and has ${describeData(promoted)}`
-        : 'the cluster already accepts writes'
-  }
+  const { promotion, time, isPartial: partial, wasStandby } = promoted
+  const json = { promoted: wasStandby, source: promotion?.source, time: promotion && time, partial }
+  if (!wasStandby) return doneWith(json, 'the cluster already accepts writes')
+  return doneWith(json, `promoted: the cluster accepts writes, and has ${describeData(promoted)}`)
 }
 
 export function switchCommand(invocation: Invocation): Promise<CommandResult> {
@@ -64,8 +55,7 @@ export function switchCommand(invocation: Invocation): Promise<CommandResult> {
         ? 'to keep the old source current, run "keymesh standby follow" the other way round'
         : 'the old source stays read-only; it has fewer partitions, and cannot follow'
     ]
-    const json = () => ({ switched: pausedMs !== undefined, pausedMs, canFollow })
-    return { json, plain: () => lines.join('\n') }
+    return doneWith({ switched: pausedMs !== undefined, pausedMs, canFollow }, lines.join('\n'))
   })
 }
 

@@ -1,7 +1,7 @@
 import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
 import { verify } from '../../layers/standby/verify.ts'
 import { formatCount, withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { formatBytes } from '../table.ts'
 import { isoTime, withBoth } from './clusters.ts'
 
@@ -26,15 +26,6 @@ export async function verifyCommand(invocation: Invocation): Promise<CommandResu
     `compared ${formatCount(keys, 'key')} at ${isoTime(cursor.time)}: ` +
       formatCount(differences, 'difference')
   ]
-  return {
-    json: () => ({
-      time: cursor.time,
-      keys,
-      differences,
-      examples: listed,
-      sameUsers: haveSameUsers
-    }),
-    plain: () => lines.join('\n'),
-    exitCode: differences === 0 && haveSameUsers ? EXIT.done : EXIT.no
-  }
+  const json = { time: cursor.time, keys, differences, examples: listed, sameUsers: haveSameUsers }
+  return doneWith(json, lines.join('\n'), differences === 0 && haveSameUsers)
 }

@@ -11,7 +11,7 @@ import { dropIndex } from '../../layers/tables/migration.ts'
 import { noSuchTable, StoredTable } from '../../layers/tables/stored-table.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { confirm } from '../confirm.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { type Columns, escapeControls, formatTable } from '../table.ts'
 import { prefixOf, withStore } from './store.ts'
 
@@ -45,11 +45,8 @@ export async function dropTable(invocation: Invocation): Promise<CommandResult> 
       if (!(await dropStoredTable(store, name, options))) throw noSuchTable(name)
     })
   }
-  return {
-    exitCode: dropped ? EXIT.done : EXIT.no,
-    plain: () => (dropped ? `dropped the table ${name}` : 'nothing was changed'),
-    json: () => ({ table: name, dropped })
-  }
+  const plain = dropped ? `dropped the table ${name}` : 'nothing was changed'
+  return doneWith({ table: name, dropped }, plain, dropped)
 }
 
 export async function drop(invocation: Invocation): Promise<CommandResult> {
@@ -60,10 +57,8 @@ export async function drop(invocation: Invocation): Promise<CommandResult> {
     const others = table.descriptor.indexes.map((other) => other.name).join(', ') || 'none'
     throw errorOf(failure('not_found', `the table ${name} has no index ${index}; it has ${others}`))
   })
-  return {
-    plain: () => `dropped the index ${index} of the table ${name}`,
-    json: () => ({ table: name, dropped: index })
-  }
+  const plain = `dropped the index ${index} of the table ${name}`
+  return doneWith({ table: name, dropped: index }, plain)
 }
 
 function formatIndex({ name, on, unique, state }: Index): string {

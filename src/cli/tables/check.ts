@@ -4,7 +4,7 @@ import { isRepairable, type Problem } from '../../layers/tables/check/problem.ts
 import { withClient } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import { formatCount, withProgress } from '../progress.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { escapeControls } from '../table.ts'
 import { prefixOf } from './store.ts'
 
@@ -25,14 +25,9 @@ export async function check(invocation: Invocation): Promise<CommandResult> {
   const report = await run(invocation)
   const prefix = Buffer.from(prefixOf(invocation))
   const problems = report.problems.map((one) => ({ ...one, key: Buffer.concat([prefix, one.key]) }))
-  return {
-    json: () => ({
-      ...report,
-      problems: problems.map(({ key, ...one }) => ({ ...one, keyBase64: key.toString('base64') }))
-    }),
-    plain: () => [...problems.map(describe), summaryOf(report)].join('\n'),
-    exitCode: report.found === report.repaired ? EXIT.done : EXIT.no
-  }
+  const listed = problems.map(({ key, ...one }) => ({ ...one, keyBase64: key.toString('base64') }))
+  const plain = [...problems.map(describe), summaryOf(report)].join('\n')
+  return doneWith({ ...report, problems: listed }, plain, report.found === report.repaired)
 }
 
 function run(invocation: Invocation): Promise<Report> {

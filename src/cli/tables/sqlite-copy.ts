@@ -39,7 +39,8 @@ export class SqliteCopy implements Disposable {
   /** `query` must come from `checkQuery`. */
   constructor(query: string) {
     this.#query = query
-    this.#database = openDatabase()
+    // Only this command needs the module, so the others do not load it.
+    this.#database = new (process.getBuiltinModule('node:sqlite').DatabaseSync)('')
   }
 
   /** Copies each table that SQLite reports as missing, until the query compiles. */
@@ -140,11 +141,6 @@ function toSqlValue(value: unknown): SQLInputValue {
   if (typeof value === 'number') return Number.isSafeInteger(value) ? BigInt(value) : value
   if (typeof value === 'bigint') return BigInt.asIntN(64, value) === value ? value : String(value)
   return value instanceof Date ? value.toISOString() : rowJson(value)
-}
-
-function openDatabase(): DatabaseSync {
-  // Only this command needs the module, so the others do not load it.
-  return new (process.getBuiltinModule('node:sqlite').DatabaseSync)('')
 }
 
 /** SQLite names a missing table only in its message. */

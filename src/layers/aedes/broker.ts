@@ -67,20 +67,39 @@ export function connectionOf(client: Client): Connection | undefined {
 /**
  * Makes aedes 2 refuse MQTT 5 as aedes 1 does. Its timers for session expiry and delayed wills run
  * in one broker, so they would delete a session that has continued at another. aedes has no option
- * for this, but refuses a version that it does not know. Programs may assign the hook at any time.
+ * for this, but refuses a version that it does not know.
  */
 export function refuseMqtt5(broker: Broker): void {
-  if (broker.preConnect === undefined) return
-  let latest: Broker['preConnect']
-  const set = (hook: NonNullable<Broker['preConnect']>): void => {
-    latest = (client, packet, done) =>
+  wrapHook(
+    broker,
+    'preConnect',
+    (hook) => (client, packet, done) =>
       hook.call(broker, client, packet, (error, isAdmitted) => {
         if (packet.protocolVersion === 5) packet.protocolVersion = UNKNOWN_PROTOCOL_VERSION
         done(error, isAdmitted)
       })
+  )
+}
+
+type Hook = 'preConnect' | 'authorizePublish' | 'authorizeSubscribe'
+
+/**
+ * Programs may assign a hook at any time, also one that calls the previous hook. So each is
+ * wrapped, and only the answer of the latest wrapper is final.
+ */
+export function wrapHook<Name extends Hook>(
+  broker: Broker,
+  name: Name,
+  wrap: (hook: NonNullable<Broker[Name]>, isLatest: () => boolean) => Broker[Name]
+): void {
+  let latest = broker[name]
+  if (latest === undefined) return
+  const set = (hook: NonNullable<Broker[Name]>): void => {
+    const wrapper = wrap(hook, (): boolean => wrapper === latest)
+    latest = wrapper
   }
-  set(broker.preConnect)
-  Object.defineProperty(broker, 'preConnect', { get: () => latest, set })
+  set(latest)
+  Object.defineProperty(broker, name, { get: () => latest, set })
 }
 
 /**

@@ -1,7 +1,7 @@
 import { QlobberDedup } from 'qlobber'
 import { invalid } from '../../base/protocol/errors.ts'
 import type { Client, Subscription } from './api.ts'
-import { type Broker, type Connection, connectionOf } from './broker.ts'
+import { type Broker, type Connection, connectionOf, wrapHook } from './broker.ts'
 import { ConnectionGrants } from './connection-grants.ts'
 import { dropQueued } from './queue.ts'
 import type { Store } from './store.ts'
@@ -36,22 +36,12 @@ export class Grants {
     this.#subscriptions = subscriptions
   }
 
-  /**
-   * Programs may assign the hook at any time, also one that calls the previous hook. Only the
-   * answer of the latest wrapper is final.
-   */
   attach(broker: Broker): void {
     if (broker.authorizeSubscribe === undefined) return
-    let latest: Authorize
-    const set = (hook: Authorize): void => {
-      const wrapper: Authorize = (client, wanted, done) => {
-        if (wrapper === latest) this.#ask(broker, hook, [client, wanted, done])
-        else hook.call(broker, client, wanted, done)
-      }
-      latest = wrapper
-    }
-    set(broker.authorizeSubscribe)
-    Object.defineProperty(broker, 'authorizeSubscribe', { get: () => latest, set })
+    wrapHook(broker, 'authorizeSubscribe', (hook, isLatest) => (client, wanted, done) => {
+      if (isLatest()) this.#ask(broker, hook, [client, wanted, done])
+      else hook.call(broker, client, wanted, done)
+    })
     broker.on?.('subscribe', (_, client) => this.#of(client).unsubscribeWithdrawn(broker, client))
     broker.on?.('unsubscribe', (filters, client) => {
       const grants = this.#of(client)

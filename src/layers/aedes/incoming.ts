@@ -121,8 +121,7 @@ export class IncomingPackets {
     if (!this.#isPublishing(publication)) return
     this.#publishing.get(connection)?.delete(packet.messageId)
     if (!connection.clean) return
-    const receipts = this.#cleanReceipts.get(connection) ?? new Set()
-    this.#cleanReceipts.set(connection, receipts.add(packet.messageId))
+    this.#cleanReceipts.getOrInsert(connection, new Set()).add(packet.messageId)
   }
 
   async delete(client: Client, packet: Packet): Promise<void> {

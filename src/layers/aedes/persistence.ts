@@ -342,10 +342,8 @@ export class ClusterPersistence implements Persistence {
   }
 
   #deliveriesOf(client: Client): Deliveries {
-    const deliveries =
-      this.#deliveries.get(client) ?? new Deliveries(this.#store, this.#writer, client)
-    this.#deliveries.set(client, deliveries)
-    return deliveries
+    const open = (): Deliveries => new Deliveries(this.#store, this.#writer, client)
+    return this.#deliveries.getOrInsertComputed(client, open)
   }
 
   async *#subscribersOf(filter: string): AsyncIterable<string> {

@@ -1,10 +1,9 @@
 import { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { Runtime } from '../../client/api/api.ts'
 import type { Packet } from './api.ts'
-import { type Broker, type Connection, connectionOf, type Done } from './broker.ts'
+import { type Broker, type Connection, connectionOf, type Done, wrapHook } from './broker.ts'
 
 type Publish = NonNullable<Broker['publish']>
-type Authorize = NonNullable<Broker['authorizePublish']>
 
 /** A packet from a client that aedes is publishing. */
 export interface Publication {
@@ -44,7 +43,14 @@ export class Publications {
     const { publish, authorizePublish } = broker
     if (publish === undefined || authorizePublish === undefined) return
     broker.publish = this.#wrapPublish(publish.bind(broker))
-    this.#wrapHook(authorizePublish)
+    wrapHook(broker, 'authorizePublish', (hook, isLatest) => (client, packet, done) => {
+      const connection = isLatest() && client ? connectionOf(client) : undefined
+      const isReceived = connection !== undefined && packet.cmd === 'publish' && !!packet.messageId
+      hook.call(broker, client, packet, (error) => {
+        if (error || !isReceived || packet.qos !== 1) done(error)
+        else this.#storeFirst(connection, packet, done)
+      })
+    })
   }
 
   /** Returns the publication for aedes's copy of a packet with QoS 1 or 2 from a client. */
@@ -96,28 +102,6 @@ export class Publications {
         done(error, true)
       })
     }
-  }
-
-  /**
-   * Programs may assign the hook at any time, also one that calls the previous hook. Only the
-   * latest wrapper publishes, because only its answer is final.
-   */
-  #wrapHook(initial: Authorize): void {
-    let latest: Authorize
-    const set = (hook: Authorize): void => {
-      const wrapper: Authorize = (client, packet, done) => {
-        const connection = wrapper === latest && client ? connectionOf(client) : undefined
-        const isReceived =
-          connection !== undefined && packet.cmd === 'publish' && !!packet.messageId
-        hook.call(this.#broker, client, packet, (error) => {
-          if (error || !isReceived || packet.qos !== 1) done(error)
-          else this.#storeFirst(connection, packet, done)
-        })
-      }
-      latest = wrapper
-    }
-    set(initial)
-    Object.defineProperty(this.#broker, 'authorizePublish', { get: () => latest, set })
   }
 
   /**

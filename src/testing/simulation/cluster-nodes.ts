@@ -152,12 +152,8 @@ export class ClusterNodes {
   /** Whether a cluster map lists the node as removed. Reads the maps on disk if no node runs. */
   isRemoved({ name }: SimulatedNode): boolean {
     const alive = this.nodes.map(({ server }) => server?.membership.map)
-    const written = (): typeof alive => {
-      return this.nodes
-        .filter(({ diskLoss }) => diskLoss === undefined)
-        .map(({ disk }) => readMap(disk))
-    }
-    const maps = alive.some((map) => map !== undefined) ? alive : written()
+    const intact = this.nodes.filter(({ diskLoss }) => diskLoss === undefined)
+    const maps = alive.some(Boolean) ? alive : intact.map(({ disk }) => readMap(disk))
     return maps.some((map) => map?.nodes.find(({ id }) => id === name)?.state === 'removed')
   }
 

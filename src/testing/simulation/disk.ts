@@ -284,7 +284,7 @@ export class SimulatedDisk implements Disk {
           throw outOfSpace(`append to ${name}`)
         if (this.#failAppends > 0) {
           const written = Math.min(freeBytes, this.#random.below(bytes.length + 1))
-          this.#failAppends = Math.max(0, this.#failAppends - 1)
+          this.#failAppends--
           this.#failed = process
           appendTo(file, bytes.subarray(0, written))
           throw new DiskFault(`cannot append to ${name}: simulated fault`)
@@ -364,7 +364,7 @@ export class SimulatedDisk implements Disk {
   }
 
   #freeBytes(): number {
-    return Math.max(0, this.bytesMax - this.#bytes())
+    return Math.max(0, this.bytesMax - sumOf(this.#files.values(), (file) => file.length))
   }
 
   syncDirectory(done: Done): void {
@@ -402,10 +402,6 @@ export class SimulatedDisk implements Disk {
     const file = this.#files.get(name)
     if (file === undefined) throw new DiskFault(`cannot find ${name}`)
     return file
-  }
-
-  #bytes(): number {
-    return sumOf(this.#files.values(), (file) => file.length)
   }
 
   #syncNow(label: string): void {

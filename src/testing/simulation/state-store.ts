@@ -290,7 +290,8 @@ export class SimulatedStore implements StateStore {
         assert(!released, 'the view was already released')
         this.#later(this.#delay() + this.delayMs, 'read state', () => {
           const entries = page(content, range, limit)
-          const bad = this.#unreadable.size > 0 && entries.some(([key]) => this.#isBad(key))
+          const bad =
+            this.#unreadable.size > 0 && entries.some(([key]) => this.#unreadable.has(textOf(key)))
           if (this.#isClosed) return
           const fault = bad ? unreadable() : this.#verifyPage(range, limit, entries)
           done(fault, fault === undefined ? entries : [])
@@ -400,10 +401,6 @@ export class SimulatedStore implements StateStore {
     const reached = isLastPage(entries, limit) ? undefined : entries.at(-1)?.[0]
     const [first, last] = reverse ? [reached ?? gte, lt] : [gte, reached ?? lt]
     return this.blocks.verifyRange(first, last)
-  }
-
-  #isBad(key: Uint8Array): boolean {
-    return this.#unreadable.has(textOf(key))
   }
 
   #delay(): number {

@@ -199,14 +199,8 @@ function pack(
 }
 
 function groupsOf<T>(items: readonly T[], keyOf: (item: T) => Uint8Array): [Uint8Array, T[]][] {
-  const groups = new Map<string, [Uint8Array, T[]]>()
-  for (const item of items) {
-    const key = keyOf(item)
-    const group = groups.get(hex(key)) ?? [key, []]
-    group[1].push(item)
-    groups.set(hex(key), group)
-  }
-  return [...groups.values()]
+  const groups = Map.groupBy(items, (item) => hex(keyOf(item)))
+  return Array.from(groups.values(), (group) => [keyOf(group[0] as T), group])
 }
 
 function bitmapOf<T>(all: readonly T[], members: ReadonlySet<T>): Uint8Array {

@@ -33,7 +33,5 @@ export function tagsOf(table: {
 }): readonly string[] {
   const id = `${table.name}/${table.shards}/${table.firstTag}`
   cachedTags ??= new LruMap(CACHED_TABLES_MAX)
-  const tags = cachedTags.get(id) ?? chooseTags(table.name, table.shards, table.firstTag)
-  cachedTags.set(id, tags)
-  return tags
+  return cachedTags.getOrCreate(id, () => chooseTags(table.name, table.shards, table.firstTag))
 }

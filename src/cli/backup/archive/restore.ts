@@ -14,7 +14,7 @@ import { withRouter } from '../../connection.ts'
 import { incomplete } from '../../incomplete.ts'
 import { printMessage } from '../../output.ts'
 import { formatCount, withProgress } from '../../progress.ts'
-import type { CommandResult, Invocation } from '../../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../../result.ts'
 import { kebab } from '../../settings.ts'
 import { targetOf } from '../target.ts'
 import { planAccess, restoreAccess } from '../users.ts'
@@ -123,8 +123,6 @@ function resultOf(
     : `restored a full backup of ${formatCount(keys, 'key')} and ` +
       formatCount(changes, 'later change')
   const line = `${work}${users ? ', with the users,' : ''} as of ${time}`
-  return {
-    json: () => ({ keys, changes, users, time, cursor, exact }),
-    plain: () => (exact ? line : `${line}, the last moment that the archive has before --at`)
-  }
+  const plain = exact ? line : `${line}, the last moment that the archive has before --at`
+  return doneWith({ keys, changes, users, time, cursor, exact }, plain)
 }

@@ -5,7 +5,7 @@ import { listArchive } from '../../../layers/archive/chain.ts'
 import { timeIn } from '../../../layers/archive/moments.ts'
 import { verifyArchive } from '../../../layers/archive/verify.ts'
 import { formatCount, withProgress } from '../../progress.ts'
-import { type CommandResult, EXIT } from '../../result.ts'
+import { type CommandResult, doneWith } from '../../result.ts'
 import { escapeControls } from '../../table.ts'
 import { openStore } from './location.ts'
 
@@ -32,9 +32,6 @@ export async function verifyLocation(location: string, isQuiet: boolean): Promis
       `and ${formatCount(changes.length, 'file')} of changes`,
     ...periods.map(({ from, to }) => `restorable from ${from} to ${to}`)
   ]
-  return {
-    json: () => ({ ok, cluster, fullBackups: fulls.length, periods, problems }),
-    plain: () => lines.map(escapeControls).join('\n'),
-    exitCode: ok ? EXIT.done : EXIT.no
-  }
+  const json = { ok, cluster, fullBackups: fulls.length, periods, problems }
+  return doneWith(json, lines.map(escapeControls).join('\n'), ok)
 }
