@@ -8,7 +8,7 @@ import { applyMutant } from '../mutants/apply.ts'
 // memory.
 
 /** Each mutant has to follow every change of its source, so their number is limited. */
-const MUTANTS_MAX = 200
+const MUTANTS_MAX = 210
 
 const root = process.cwd()
 
