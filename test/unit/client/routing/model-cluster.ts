@@ -4,7 +4,9 @@ import { ByteWriter, concatBytes, utf8, utf8Text } from '../../../../src/base/pr
 import { type ClusterView, encodeClusterView } from '../../../../src/base/protocol/cluster/view.ts'
 import { type Command, decodeCommand } from '../../../../src/base/protocol/commands/command.ts'
 import { RESULT } from '../../../../src/base/protocol/commands/result.ts'
+import { LOG_READ, LOG_REPLY } from '../../../../src/base/protocol/commit/log-read.ts'
 import type { NodeId } from '../../../../src/base/protocol/ids.ts'
+import { partitionSetOf } from '../../../../src/base/protocol/keys/partition-set.ts'
 import { decodeFrame, FRAME } from '../../../../src/base/protocol/links/frame.ts'
 import {
   CLIENT_HELLO,
@@ -375,8 +377,19 @@ export class ModelCluster {
     if (request.consistency === 'session' && applied < request.minApplied) {
       return rejected('not_leader', { leader: this.#hint(group) })
     }
-    const record = group.records.get(utf8Text(request.body) ?? '')
-    return { ...reply, applied, body: encodeRead(record, 0) }
+    const readOf = (key: Uint8Array) => encodeRead(group.records.get(utf8Text(key) ?? ''), 0)
+    if (request.kind !== 'log-read') return { ...reply, applied, body: readOf(request.body) }
+    const { keys } = LOG_READ.decode(request.body)
+    const body = LOG_REPLY.encode({
+      partitions: partitionSetOf([request.group]),
+      stamp: applied,
+      isAtomic: true,
+      reads: keys.map((key) => ({ group: request.group, applied, read: readOf(key) })),
+      pages: [],
+      scanned: [],
+      verdict: 'current'
+    })
+    return { ...reply, applied, body }
   }
 
   #hint(group: ModelGroup): NodeId {
