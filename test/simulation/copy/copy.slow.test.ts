@@ -125,7 +125,7 @@ test('keep sends a key of which the history has only the end', () =>
   }))
 
 test('keep sends what follows a damaged block, even if the source is slow to drop it', () =>
-  withSites('damage', async (start) => {
+  withSites('damage 1', async (start) => {
     const { kv: edge, nodes } = await start({ ...FAST, partitions: 1 })
     const { kv: centre } = await start(FAST)
     const [node = expect.unreachable()] = nodes

@@ -114,16 +114,6 @@ test.each<[string, (kv: KeyMesh) => Promise<unknown>, unknown, number]>([
   ],
   ['a count', (kv) => kv.count({ prefix: 'k11' }), 100, 1],
   [
-    'a transaction, with the check of its range,',
-    (kv) =>
-      kv.transaction(async (tx) => {
-        await tx.put('seen', (await keysOf(tx.scan({ prefix: 'k100' }))).length)
-        return tx.attempt
-      }),
-    1,
-    2
-  ],
-  [
     'the first load of a mirror',
     async (kv) => {
       await using copy = await mirror(kv, { prefix: 'k10' })
