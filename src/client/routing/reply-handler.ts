@@ -104,7 +104,7 @@ function onCallReply(routing: Routing, sent: SentRequest, reply: Reply, now: num
   const isOfFollower = sent === call.followerCopy
   const answer = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }
   dispatcher.dropCopy(call, sent)
-  measure(routing, answer, now - sent.sentAt, now)
+  measure(routing, answer, sent, now)
   dispatcher.followers.onReply(call, sent, reply, now)
   const { leader } = route
   if (reply.outcome === 'ok') onAccepted(routing, answer, now)
@@ -119,12 +119,13 @@ function onCallReply(routing: Routing, sent: SentRequest, reply: Reply, now: num
     dispatcher.sendWaiting(route, now)
 }
 
-function measure(routing: Routing, answer: Answer, replyMs: number, now: number): void {
+function measure(routing: Routing, answer: Answer, sent: SentRequest, now: number): void {
   const { window, requests, latencies, dispatcher } = routing
+  const replyMs = now - sent.sentAt
   const { call, node, reply } = answer
   const isMeasured = MEASURED.has(call.rule.request)
   if (reply.outcome === 'ok') {
-    requests.onAnswer(call, node, now)
+    requests.onAnswer(sent, now)
     if (consistencyOf(call.operation) !== 'strong') latencies.record(node, replyMs, now)
     if (answer.isForLeader) dispatcher.replyTimes.onLeaderReply(call.operation.kind, replyMs)
     if (isMeasured) window.onReply(call, node, now)

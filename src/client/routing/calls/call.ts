@@ -36,6 +36,25 @@ export interface SentRequest {
   readonly link: NodeId
   readonly owner: Call | Fetch
   readonly sentAt: number
+  /** Where it takes room, and how much. */
+  readonly share: Share | undefined
+  readonly weight: number
+}
+
+/** The requests of one class at one node. */
+export interface Room {
+  weight: number
+  answeredAt: number
+  readonly shares: Share[]
+}
+
+/** A group's part of a room, and its calls that are held back, from `next` on. */
+export interface Share {
+  readonly room: Room
+  weight: number
+  answeredAt: number
+  held: Call[]
+  next: number
 }
 
 /**
@@ -61,7 +80,7 @@ export interface Call extends TimerEntry {
   overloadedTimeouts: number | undefined
   state: CallState
   /** While it is `held`: its group's part of the room, and since when its timeout has run. */
-  hold: { readonly share: { readonly answeredAt: number }; since: number } | undefined
+  hold: { readonly share: Share; since: number } | undefined
   /** When it is retried or hedged. */
   wakeAt: number
   /**

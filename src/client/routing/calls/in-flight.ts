@@ -1,28 +1,12 @@
 import { TransientMap } from '../../../base/platform/transient-map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
-import type { Call, Fetch, GroupRoute, SentRequest } from './call.ts'
+import type { Call, Fetch, GroupRoute, Room, SentRequest, Share } from './call.ts'
 import { LARGE_COST, weightOf } from './cost.ts'
 
 /** What an idle node admits. It would only refuse more. */
 const WEIGHT_MAX = 1_024
 /** A group may always use this part of that, so that a stalled group cannot stop the others. */
 const GUARANTEED_SHARE = 1 / 64
-
-/** The requests of one class at one node. */
-interface Room {
-  weight: number
-  answeredAt: number
-  readonly shares: Share[]
-}
-
-/** A group's part of a room, and its calls that are held back, from `next` on. */
-interface Share {
-  readonly room: Room
-  weight: number
-  answeredAt: number
-  held: Call[]
-  next: number
-}
 
 /**
  * The unanswered requests. Those of calls with `queues` are limited for each node, because one
@@ -38,6 +22,8 @@ export class InFlightRequests {
   }
   readonly #crowded = new Set<Share>()
   readonly #weightMax: number
+  /** Of all rooms. */
+  #weight = 0
   #lastId = 0
 
   constructor(weightMax = WEIGHT_MAX) {
@@ -54,7 +40,10 @@ export class InFlightRequests {
   }
 
   add(owner: Call | Fetch, node: NodeId, link: NodeId, now: number): SentRequest {
-    const sent: SentRequest = { id: this.newId(), node, link, owner, sentAt: now }
+    const isCall = owner.type !== 'fetch'
+    const share = isCall ? this.#shareOf(owner, node) : undefined
+    const weight = isCall && share ? weightOfCall(owner) : 0
+    const sent: SentRequest = { id: this.newId(), node, link, owner, sentAt: now, share, weight }
     this.#byId.set(sent.id, sent)
     this.#count(sent, 1)
     return sent
@@ -71,8 +60,7 @@ export class InFlightRequests {
     return sent
   }
 
-  onAnswer(call: Call, node: NodeId, now: number): void {
-    const share = this.isHolding ? this.#shareOf(call, node) : undefined
+  onAnswer({ share }: SentRequest, now: number): void {
     if (share !== undefined) share.answeredAt = share.room.answeredAt = now
   }
 
@@ -89,6 +77,7 @@ export class InFlightRequests {
 
   /** Holds the call back if the node has no room for it, and returns whether it has done so. */
   hold(call: Call, node: NodeId, now: number): boolean {
+    if (this.#weight < this.#weightMax) return false
     const share = this.#shareOf(call, node)
     if (share === undefined || this.#hasRoom(share)) return false
     call.hold = { share, since: now }
@@ -116,16 +105,12 @@ export class InFlightRequests {
     return room.weight < this.#weightMax || weight < GUARANTEED_SHARE * this.#weightMax
   }
 
-  #count({ owner, node }: SentRequest, sign: 1 | -1): void {
+  #count({ node, share, weight }: SentRequest, sign: 1 | -1): void {
     this.#counts.set(node, this.countFor(node) + sign)
-    if (owner.type === 'fetch') return
-    const share = this.#shareOf(owner, node)
     if (share === undefined) return
-    // The steps of a commit, and the polls and renewals of a lock, take room at the nodes too.
-    const { kind } = owner.operation
-    const weight = weightOf(owner.cost) + (kind === 'transact' || kind === 'mutate-lock' ? 1 : 0)
     share.weight += sign * weight
     share.room.weight += sign * weight
+    this.#weight += sign * weight
   }
 
   #shareOf({ options, rule, cost, route }: Call, node: NodeId): Share | undefined {
@@ -142,3 +127,7 @@ export class InFlightRequests {
     return room.shares[group]
   }
 }
+
+/** The steps of a commit, and the polls and renewals of a lock, take room at the nodes too. */
+const weightOfCall = ({ cost, operation: { kind } }: Call): number =>
+  weightOf(cost) + (kind === 'transact' || kind === 'mutate-lock' ? 1 : 0)

@@ -46,10 +46,10 @@ export class ReplyTimes {
    * unknown outcome. However slow the replies are, half of the timeout is always enough.
    */
   isTooLate(call: Call, at: number): boolean {
-    const { queues, keepsWaiting, timeoutMs, wholeTimeoutMs = timeoutMs } = call.options
     const isRefused = call.rejection?.code === 'overloaded'
+    if (!isRefused && !(isMutation(call) && call.options.queues)) return false
+    const { keepsWaiting, timeoutMs, wholeTimeoutMs = timeoutMs } = call.options
     if (keepsWaiting !== undefined || mayApply(call)) return false
-    if (!isRefused && !(queues && isMutation(call))) return false
     const replyMs = 2 * (this.#usualMs[call.operation.kind] ?? 0)
     const retryMs = Math.min(
       RETRY_MS_MAX,

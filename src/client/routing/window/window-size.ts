@@ -58,9 +58,10 @@ export class WindowSize {
    * most weight that has run in it.
    */
   endRound(now: number, used: number): 'prompt' | 'slow' | 'silent' | undefined {
+    if (now - this.#round.startedAt < this.#roundMsMin) return undefined
     const { startedAt, replies, totalMs, delayMs, pressure, refusals } = this.#round
     const replyMs = replies === 0 ? this.replyMs / 2 : totalMs / replies
-    if (now - startedAt < Math.max(this.#roundMsMin, replyMs)) return undefined
+    if (now - startedAt < replyMs) return undefined
     this.replyMs = replyMs
     this.#round = newRound(now)
     const wasFull = used >= this.value
