@@ -237,7 +237,7 @@ test.each(['libp2p', 'WebSocket', 'HTTP'])(
             ({ code }) => code
           )
     const stats = node.server.requestLog.stats[via === 'HTTP' ? 'self' : 'client']
-    const served = (): number => stats.kinds.get('get-many')?.outcomes.get('ok') ?? 0
+    const served = (): number => stats.kinds.get('log-read')?.outcomes.get('ok') ?? 0
     const before = served()
     const own = [`app/${via}/a`, `app/${via}/b`]
     for (const at of [0, 1, 2]) expect(await read(own.toSpliced(at, 0, 'other'))).toBe('forbidden')
