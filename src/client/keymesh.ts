@@ -384,7 +384,8 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const query = this.#context.map
       ? queryOf()
       : () => awaitMap(this.#context, { timeoutMs, signal }).then(queryOf)
-    return iterateScan(this.#context, query, { timeoutMs, signal, decode })
+    const isPatient = timeout === undefined
+    return iterateScan(this.#context, query, { timeoutMs, isPatient, signal, decode })
   }
 
   async count(options: CountOptions = {}): Promise<number> {
@@ -431,7 +432,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       if (equalBytes(within.fullKey, fullKey)) return within.share()
       throw invalid('the option "within" must be a lock on the same key')
     }
-    const call = { timeoutMs: timeout ?? this.#defaults.timeoutMs }
+    const call = { timeoutMs: timeout ?? this.#defaults.timeoutMs, isPatient: !timeout }
     const { grant } = await toPromise(signal, (done: (outcome: LockOutcome) => void) =>
       this.#shared.locks.acquire({ ...request, key: fullKey }, call, done)
     )

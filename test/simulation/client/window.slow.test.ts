@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { expect, test } from 'vitest'
-import type { KeyMeshError } from '../../../src/client/index.ts'
+import type { KeyMesh, KeyMeshError } from '../../../src/client/index.ts'
 import { keyIn, ONE_NODE, type Program, runProgram } from '../../support/simulation/program.ts'
 
 // Each test makes more calls at once than the window admits.
@@ -116,5 +116,27 @@ test('the default timeout does not run while a transaction waits for room at its
       )
     )
     expect(new Set(ends)).toEqual(new Set(['ok']))
+  })
+})
+
+const UNWINDOWED: Record<string, (kv: KeyMesh, name: string) => Promise<unknown>> = {
+  scan: (kv, name) =>
+    kv
+      .scan({ prefix: `{${name}}` })
+      [Symbol.asyncIterator]()
+      .next(),
+  count: (kv, name) => kv.count({ prefix: `{${name}}` }),
+  clear: (kv, name) => kv.clear({ prefix: `{${name}}` }),
+  lock: (kv, name) => kv.lock(name, { ttl: 600_000 })
+}
+
+test.each(Object.entries(UNWINDOWED))('nor while a %s does', async (name, call) => {
+  await run(name, async (program) => {
+    const kv = await program.connect('default', 5_000)
+    await kv.batch([0, 1, 2, 3].map((partition) => ({ delete: keyIn(partition, 'warm') })))
+    program.cluster.network.delay = () => 400
+    const startedAt = program.runtime.monotonic()
+    await all(3 * MANY, (i) => call(kv, `k${i}`))
+    expect(program.runtime.monotonic() - startedAt).toBeGreaterThan(5_000)
   })
 })

@@ -111,6 +111,8 @@ export interface StreamOptions {
   readonly timeoutMs: number
   /** The deadline of the whole scan, on the monotonic clock. */
   readonly deadline?: number
+  /** See `RequestOptions.isPatient`. */
+  readonly isPatient?: boolean | undefined
   readonly trace?: string
 }
 
@@ -508,9 +510,9 @@ export function restAfter(
 export function fetchPage<Kind extends ScanKind>(
   context: PageContext<Kind>,
   operation: CallOf<Kind>,
-  { timeoutMs: pageMs, deadline = Number.POSITIVE_INFINITY, trace }: StreamOptions
+  { timeoutMs: pageMs, deadline = Number.POSITIVE_INFINITY, isPatient, trace }: StreamOptions
 ): Coroutine<CallOutcome<Kind>> {
   const timeoutMs = Math.max(1, Math.min(pageMs, deadline - context.clock.monotonic()))
-  const options = { timeoutMs, queues: true, ...(trace === undefined ? {} : { trace }) }
+  const options = { timeoutMs, queues: true, isPatient, ...(trace === undefined ? {} : { trace }) }
   return suspend((done) => context.call(operation, options, done))
 }
