@@ -6,7 +6,7 @@ import { startMonitorServer } from '../../../../src/interfaces/http/monitor-serv
 
 const run = async (settings: Record<string, string | boolean>): Promise<unknown> => {
   const result = await probe(new Map(Object.entries(settings)))
-  return [result.exitCode, result.plain()]
+  return [result.exitCode ?? 0, result.plain()]
 }
 
 const startMonitor = (hasMetrics = true, metrics = 'keymesh_ready 0\n') =>
