@@ -1,4 +1,5 @@
 import type { Random } from '../../../src/base/platform/random.ts'
+import type { KeyMeshError } from '../../../src/base/protocol/errors.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import { pick } from '../../../src/testing/simulation/draws.ts'
 import { Violation } from '../../../src/testing/simulation/violation.ts'
@@ -20,8 +21,15 @@ export class Coin {
     this.#random = random
   }
 
+  /** The network already drops frames. A late copy of an attempt must not add a second coin. */
   async prepare(kv: KeyMesh): Promise<void> {
-    await kv.put(keyOf(pick(this.#random, SLOTS)), true, { timeout: 60_000 })
+    const key = keyOf(pick(this.#random, SLOTS))
+    const ops = [key, 'prepared'].map((put) => ({ put, value: true }))
+    const place = () => kv.txn({ if: [{ key: 'prepared', exists: false }], ops })
+    const unlessFault = (error: KeyMeshError): void => {
+      if (!error.retryable && error.outcome !== 'unknown') throw error
+    }
+    while ((await place().catch(unlessFault)) === undefined);
   }
 
   readonly move = async (kv: KeyMesh): Promise<void> => {

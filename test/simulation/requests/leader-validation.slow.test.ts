@@ -1,7 +1,10 @@
 import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { partitionSetOf } from '../../../src/base/protocol/keys/partition-set.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import { sectionOf } from '../../../src/base/protocol/redis/databases.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
+import { objectionToRanges } from '../../../src/core/replication/writes/validation.ts'
 import {
   keyIn,
   PARTITIONS,
@@ -157,6 +160,33 @@ describe.each([1, 2])('with %i logs', (logs) => {
     })
   })
 })
+
+test('after a split, the old log does not confirm a scan of the partitions that it has lost', () =>
+  runProgram('lost partitions', { logs: 1, changesLogs: true }, async (program) => {
+    const [kv, writer] = program.clients
+    const seen = await kv.transaction(async (tx) => {
+      const count = await countIn(tx, 'p/')
+      if (tx.attempt === 1) {
+        await setLogs(program, PARTITIONS)
+        await writer.batch([keyIn(3, 'p/'), keyIn(3, 'count')].map((put) => ({ put, value: 1 })))
+      }
+      return [count, await tx.get(keyIn(3, 'count'))]
+    }, LONG)
+    expect(seen).toEqual([1, 1])
+  }))
+
+test('a leader vouches only for the partitions of its log', () =>
+  runProgram('foreign partitions', { logs: 2 }, async (program) => {
+    await program.clients[0].transaction((tx) => countIn(tx, 'p/'))
+    const [log = expect.unreachable()] = leadersOf(program).filter(({ group }) => group > 0)
+    const { groups, stamp } = log.states
+    const objections = [groups, [1, 2, 3, 4]].map((scanned) => {
+      const partitions = partitionSetOf(scanned)
+      const ranges = [{ type: 'range', ...spanOfPrefix(utf8('p/')), partitions, stamp }] as const
+      return objectionToRanges(log, ranges, undefined)
+    })
+    expect(objections).toEqual([undefined, 'ended'])
+  }))
 
 test('after a merge, a phantom is found in every partition', async () => {
   await runProgram('after a merge', { logs: 2, changesLogs: true }, async (program) => {
