@@ -2,9 +2,12 @@ import {
   type Argv,
   type Blocked,
   type ByteString,
-  NULL_ARRAY
+  NULL_ARRAY,
+  type Reply
 } from '../../../client/redis/reply.ts'
 import { ArgumentReader, double, fail, integerAtLeast, oneOf } from './arguments.ts'
+import type { Implementation } from './definition.ts'
+import type { Keyspace } from './keyspace.ts'
 
 export function blocked(
   type: Blocked['type'],
@@ -28,14 +31,14 @@ export function checkTimeout(timeoutMs: number): number {
   return Math.min(Math.abs(timeoutMs), Number.MAX_SAFE_INTEGER)
 }
 
-export interface MultiPop<End> {
+interface MultiPop<End> {
   readonly keys: readonly ByteString[]
   readonly end: End
   readonly count: number
 }
 
 /** Parses `numkeys key… end [COUNT count]` of LMPOP, ZMPOP and their blocking forms. */
-export function parseMultiPop<End extends string>(
+function parseMultiPop<End extends string>(
   argv: Argv,
   start: number,
   ends: readonly End[]
@@ -48,4 +51,36 @@ export function parseMultiPop<End extends string>(
     : 1
   reader.end()
   return { keys, end, count }
+}
+
+/**
+ * The commands that pop from the first of several lists or sorted sets that exists. `popFrom`
+ * returns a reply for each element, or undefined if the key does not exist.
+ */
+export function multiKeyPops<End extends string>(
+  type: Blocked['type'],
+  ends: readonly End[],
+  popFrom: (db: Keyspace, key: ByteString, end: End, count: number) => Reply[] | undefined
+) {
+  const pop = (db: Keyspace, { keys, end, count }: MultiPop<End>) => {
+    for (const key of keys) {
+      const elements = popFrom(db, key, end, count)
+      if (elements !== undefined) return [key, elements]
+    }
+    return undefined
+  }
+  const many: Implementation = (db, args) => pop(db, parseMultiPop(args, 1, ends)) ?? NULL_ARRAY
+  const manyOrBlock: Implementation = (db, args) => {
+    const request = parseMultiPop(args, 2, ends)
+    const timeoutMs = parseTimeout(args[1])
+    return pop(db, request) ?? blocked(type, request.keys, timeoutMs, args)
+  }
+  function oneOrBlock(end: End): Implementation {
+    return (db, args) => {
+      const timeoutMs = parseTimeout(args.at(-1) as ByteString)
+      const keys = args.slice(1, -1)
+      return pop(db, { keys, end, count: 1 })?.flat(2) ?? blocked(type, keys, timeoutMs, args)
+    }
+  }
+  return { many, manyOrBlock, oneOrBlock }
 }

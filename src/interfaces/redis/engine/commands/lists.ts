@@ -18,7 +18,7 @@ import {
   oneOf,
   signedCount
 } from '../arguments.ts'
-import { blocked, type MultiPop, parseMultiPop, parseTimeout } from '../blocking.ts'
+import { blocked, multiKeyPops, parseTimeout } from '../blocking.ts'
 import {
   type Args,
   blocks,
@@ -39,6 +39,8 @@ type End = (typeof ENDS)[number]
 type Direction = readonly [from: End, to: End]
 type List = Tree<readonly [element: ByteString]>
 
+const pops = multiKeyPops('list', ENDS, pop)
+
 export const LIST_COMMANDS: readonly Definition[] = [
   reads('llen', 2, (db, [, key]) => openList(db, key)?.size ?? 0),
   reads('lindex', 3, lindex),
@@ -54,12 +56,12 @@ export const LIST_COMMANDS: readonly Definition[] = [
   writes('ltrim', 4, ltrim),
   writes('lpop', -2, (db, args) => popCommand(db, args, 'left')),
   writes('rpop', -2, (db, args) => popCommand(db, args, 'right')),
-  writes('lmpop', -4, lmpop, countedKeys(1)),
+  writes('lmpop', -4, pops.many, countedKeys(1)),
   grows('lmove', 5, (db, args) => move(db, args, parseDirection(args)), TWO_KEYS),
   grows('rpoplpush', 3, (db, args) => move(db, args, ['right', 'left']), TWO_KEYS),
-  blocks('blpop', -3, (db, args) => blockingPop(db, args, 'left'), KEYS_BEFORE_TIMEOUT),
-  blocks('brpop', -3, (db, args) => blockingPop(db, args, 'right'), KEYS_BEFORE_TIMEOUT),
-  blocks('blmpop', -5, blmpop, countedKeys(2)),
+  blocks('blpop', -3, pops.oneOrBlock('left'), KEYS_BEFORE_TIMEOUT),
+  blocks('brpop', -3, pops.oneOrBlock('right'), KEYS_BEFORE_TIMEOUT),
+  blocks('blmpop', -5, pops.manyOrBlock, countedKeys(2)),
   blocks('blmove', 6, (db, args) => blockingMove(db, args, parseDirection(args)), TWO_KEYS),
   blocks('brpoplpush', 4, (db, args) => blockingMove(db, args, ['right', 'left']), TWO_KEYS)
 ]
@@ -203,42 +205,19 @@ function take(list: List, end: End, count: number): ByteString[] {
   return end === 'left' ? elements : elements.reverse()
 }
 
-/** Pops from the first key that exists. */
-function pop(
-  db: Keyspace,
-  { keys, end, count }: MultiPop<End>
-): [key: ByteString, elements: ByteString[]] | undefined {
-  for (const key of keys) {
-    const list = openList(db, key)
-    if (list === undefined) continue
-    const elements = take(list, end, count)
-    if (count > 0) db.shrank(key, 'list', end === 'left' ? 'lpop' : 'rpop', list.size)
-    return [key, elements]
-  }
-  return undefined
+function pop(db: Keyspace, key: ByteString, end: End, count: number): ByteString[] | undefined {
+  const list = openList(db, key)
+  if (list === undefined) return undefined
+  const elements = take(list, end, count)
+  if (count > 0) db.shrank(key, 'list', end === 'left' ? 'lpop' : 'rpop', list.size)
+  return elements
 }
 
 function popCommand(db: Keyspace, args: Args, end: End): Reply {
   if (args.length > 3) failArity(commandName(args))
   const count = args.length === 3 ? integerAtLeast(args[2], 0, NOT_POSITIVE) : undefined
-  const elements = pop(db, { keys: [args[1]], end, count: count ?? 1 })?.[1]
+  const elements = pop(db, args[1], end, count ?? 1)
   return count === undefined ? (elements?.[0] ?? null) : (elements ?? NULL_ARRAY)
-}
-
-function lmpop(db: Keyspace, args: Args): Reply {
-  return pop(db, parseMultiPop(args, 1, ENDS)) ?? NULL_ARRAY
-}
-
-function blockingPop(db: Keyspace, args: Args, end: End): Reply | Blocked {
-  const timeoutMs = parseTimeout(args.at(-1) as ByteString)
-  const keys = args.slice(1, -1)
-  return pop(db, { keys, end, count: 1 })?.flat() ?? blocked('list', keys, timeoutMs, args)
-}
-
-function blmpop(db: Keyspace, args: Args): Reply | Blocked {
-  const request = parseMultiPop(args, 2, ENDS)
-  const timeoutMs = parseTimeout(args[1])
-  return pop(db, request) ?? blocked('list', request.keys, timeoutMs, args)
 }
 
 function parseDirection([, , , from, to]: Args): Direction {

@@ -1,5 +1,6 @@
 import { unreachable } from '../../../../base/platform/assert.ts'
 import { shiftedExpiry } from '../../../../base/protocol/history/dates.ts'
+import { pairsOf } from '../../../../client/redis/pairs.ts'
 import type { ByteString } from '../../../../client/redis/reply.ts'
 import { parseDouble } from '../numbers.ts'
 import { readRange } from '../string-access.ts'
@@ -192,13 +193,10 @@ function readIntegerSet(reader: RdbReader): ByteString[] {
   return Array.from({ length }, () => String(reader.littleEndian(width)))
 }
 
-function readPairs(reader: RdbReader): [ByteString, ByteString][] {
+function readPairs(reader: RdbReader): (readonly [ByteString, ByteString])[] {
   const elements = decodeListpack(reader.string())
   check(elements.length % 2 === 0, 'a listpack of pairs has an odd length')
-  return Array.from(
-    { length: elements.length / 2 },
-    (_, i) => elements.slice(2 * i, 2 * i + 2) as [ByteString, ByteString]
-  )
+  return pairsOf(elements)
 }
 
 function emptyValueFor(type: PagedValue['type'], elements: readonly unknown[]): PagedValue {
