@@ -95,7 +95,7 @@ export class RedisService implements RedisExecutor {
   #refreshAt = 0
 
   constructor(node: RedisDeps, platform: RedisPlatform) {
-    const { access, context, nodeReplicas, random, partitions } = node
+    const { context, nodeReplicas, random, partitions } = node
     this.#node = node
     const shared = evaluationDeps(node, platform)
     const settings = new SettingsCache(context, partitions)
@@ -108,9 +108,6 @@ export class RedisService implements RedisExecutor {
     })
     this.leader = new LeaderService({
       ...shared,
-      nodeReplicas,
-      partitions,
-      access,
       databaseSizes,
       fieldExpiries: this.#fieldExpiries
     })
@@ -123,8 +120,6 @@ export class RedisService implements RedisExecutor {
     )
     this.#deps = {
       ...shared,
-      access,
-      context,
       settings,
       broadcast: this.broadcast,
       catalogStore: new CatalogStore({
@@ -281,25 +276,14 @@ export class RedisService implements RedisExecutor {
   }
 }
 
-function evaluationDeps(node: RedisDeps, { measure, workers }: RedisPlatform): LongCallDeps {
+function evaluationDeps(node: RedisDeps, platform: RedisPlatform): RedisDeps & LongCallDeps {
   const { clock } = node.context
   return {
+    ...node,
+    ...platform,
     clock,
-    random: node.random,
-    logger: node.logger,
-    timers: node.timers,
-    measure,
-    workers,
-    replyBytesMax: node.replyBytesMax,
-    scriptMsMax: node.scriptMsMax,
-    clockOffsetMs: node.clockOffsetMs,
     isSealed: (group) => node.nodeReplicas.get(group)?.state.barriers.isSealed ?? false,
-    isDiskLow: node.isDiskLow,
-    requests: node.requests,
-    spaceProblem: node.spaceProblem,
-    inlineUnitsMax: node.inlineUnitsMax,
-    chunkRowsMax: node.chunkRowsMax,
-    commands: new CommandTable(scriptCommands(measure)),
+    commands: new CommandTable(scriptCommands(platform.measure)),
     slices: new TimeSlices(clock, node.timers),
     catalog: new CatalogCache(clock),
     denial: (principal, permission, storedKey) => {

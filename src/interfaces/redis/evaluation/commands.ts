@@ -9,7 +9,7 @@ import {
   statusReply
 } from '../../../client/redis/reply.ts'
 import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../engine/arguments.ts'
-import type { CommandSpec, DataCommand } from '../engine/command.ts'
+import { type CommandSpec, commandKeys, type DataCommand } from '../engine/command.ts'
 import { DATA_COMMANDS } from '../engine/command-table.ts'
 import { slotOf } from '../key-slot.ts'
 import { subcommands } from '../subcommands.ts'
@@ -119,6 +119,12 @@ export class CommandTable {
       this.#last = this.#commands.get(name) ?? this.#commands.get(name.toLowerCase())
     }
     return this.#last
+  }
+
+  /** The keys that the arguments name. An unknown command has none. */
+  keysOf(argv: Argv): ByteString[] {
+    const command = this.find(argv[0])
+    return command === undefined ? [] : commandKeys(command.spec, argv)
   }
 
   #add(command: Command): void {

@@ -18,7 +18,17 @@ import { Interruption } from './context.ts'
 import { counterKey, parseCounter } from './message-counters.ts'
 
 /** `undefined` stands for a page that does not exist. */
-type PageMap = Map<number, Uint8Array | undefined>
+export type PageMap = Map<number, Uint8Array | undefined>
+
+/** `page`, and up to `count` pages with similar numbers that are not among the `loaded`. */
+export function pagesAround(page: number, count: number, loaded: PageMap | undefined): number[] {
+  const pages = [page]
+  for (let distance = 1; distance <= count / 2; distance++) {
+    for (const near of [page + distance, page - distance])
+      if (near >= 0 && !loaded?.has(near)) pages.push(near)
+  }
+  return pages
+}
 
 /** The committed state of a key. Its pages cannot change while it has this revision. */
 export interface CommittedKey extends KeyRevision {

@@ -8,7 +8,7 @@ import { ITEMS_PER_STEP } from '../../../client/redis/steps.ts'
 import type { MayHold } from '../../../client/routing/calls/types.ts'
 import { lengthOf } from '../engine/rows.ts'
 import { interrupt, tooLargeText } from '../evaluation/call-runner.ts'
-import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
+import { type CommittedKey, pagesAround, type RowSource } from '../evaluation/draft.ts'
 import type { FetchedKey, FetchedRows } from '../evaluation/fetched-rows.ts'
 import { HeldValues, keptBytesMaxOf } from '../evaluation/held-values.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
@@ -244,15 +244,10 @@ export class RemoteRows implements RowSource, AsyncRows {
    * without waiting for the rest, and any other call fetches the rest as missing keys.
    */
   prefetch(storedKeys: Iterable<ByteString>, done: Done): void {
-    const isEnough = (): boolean => this.hasOmittedValues
-    fetchKeys(this.#deps, { ...this.#fetchOf(storedKeys), isEnough }, done)
+    this.fetch(storedKeys, done, () => this.hasOmittedValues)
   }
 
-  fetch(storedKeys: Iterable<ByteString>, done: Done): void {
-    fetchKeys(this.#deps, this.#fetchOf(storedKeys), done)
-  }
-
-  #fetchOf(storedKeys: Iterable<ByteString>): KeyFetch {
+  fetch(storedKeys: Iterable<ByteString>, done: Done, isEnough = (): boolean => false): void {
     const onKey: KeyFetch['onKey'] = (storedKey, fetched, rows) => {
       const { time, applied } = rows
       this.time = Math.min(this.time, time)
@@ -261,7 +256,8 @@ export class RemoteRows implements RowSource, AsyncRows {
       const key = toBytes(storedKey)
       this.#keys.set(storedKey, { ...fetched, head, storedKey, key, pages: undefined, applied })
     }
-    return { storedKeys, mode: 'heads', onKey, failure: () => this.#sizeFailure }
+    const request = { storedKeys, mode: 'heads', onKey, isEnough } as const
+    fetchKeys(this.#deps, { ...request, failure: () => this.#sizeFailure }, done)
   }
 
   /**
@@ -278,12 +274,7 @@ export class RemoteRows implements RowSource, AsyncRows {
   }
 
   #fetchPages(owner: CommittedKey, missing: number, done: Done): void {
-    const pages = [missing]
-    for (let distance = 1; distance <= this.#pagesPerFetch / 2; distance++) {
-      for (const page of [missing + distance, missing - distance]) {
-        if (page >= 0 && !owner.pages?.has(page)) pages.push(page)
-      }
-    }
+    const pages = pagesAround(missing, this.#pagesPerFetch, owner.pages)
     this.#pagesPerFetch = Math.min(PAGES_PER_FETCH_MAX, 2 * this.#pagesPerFetch)
     this.#fetchListedPages(owner, pages, done)
   }

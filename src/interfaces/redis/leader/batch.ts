@@ -10,7 +10,6 @@ import {
 import { WORK } from '../../../core/server/recording/partition-work.ts'
 import type { Evaluation, Step } from '../evaluation/evaluation.ts'
 import { TOO_SLOW } from '../evaluation/inline-limit.ts'
-import { storedKeysOf } from './call-keys.ts'
 
 export const BATCH_CALLS_MAX = 4_096
 /** A batch takes no further call once its calls and replies have this size. */
@@ -78,11 +77,12 @@ export class Batch {
     const { deps, layout } = this.evaluation
     const now = deps.clock.monotonic()
     const work = Math.max(WORK.read, 1_000 * (now - startedAt)) + changed.length * WORK.write
-    const named = storedKeysOf(call, deps.commands, layout)
-    const keys =
-      named.length > 0 ? named : changed.map(({ database, key }) => layout.storedKey(database, key))
+    const named = call.commands
+      .flatMap((argv) => deps.commands.keysOf(argv))
+      .map((key) => ({ database: call.database, key }))
+    const keys = named.length > 0 ? named : changed
     deps.requests?.addSample(
-      keys.map((key) => toBytes(key)),
+      keys.map(({ database, key }) => toBytes(layout.storedKey(database, key))),
       work,
       now
     )

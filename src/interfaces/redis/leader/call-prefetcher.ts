@@ -22,7 +22,6 @@ import { Evaluation } from '../evaluation/evaluation.ts'
 import { TimeSequence } from '../evaluation/time-sequence.ts'
 import { SLICE_MS } from '../evaluation/time-slices.ts'
 import type { LongCallDeps } from '../long-calls/long-call.ts'
-import { storedKeysOf } from './call-keys.ts'
 import { LocalRows } from './local-rows.ts'
 
 export interface PrefetchDeps extends LongCallDeps {
@@ -160,9 +159,10 @@ export class CallPrefetcher {
   }
 
   #keysOf(call: Call, layout: KeyLayout, { group }: Replica): ByteString[] {
-    return storedKeysOf(call, this.#deps.commands, layout).filter(
-      (key) => isValidKey(key) && layout.groupOfStored(key) === group
-    )
+    return call.commands
+      .flatMap((argv) => this.#deps.commands.keysOf(argv))
+      .map((key) => layout.storedKey(call.database, key))
+      .filter((key) => isValidKey(key) && layout.groupOfStored(key) === group)
   }
 }
 

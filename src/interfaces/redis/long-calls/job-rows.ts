@@ -4,7 +4,12 @@ import { toBytes } from '../../../client/redis/byte-string.ts'
 import { completed, type Outcome } from '../../../client/redis/call.ts'
 import { type ByteString, errorReply } from '../../../client/redis/reply.ts'
 import { interrupt, type Permission, tooMuchWorkText } from '../evaluation/call-runner.ts'
-import type { CommittedKey, RowSource } from '../evaluation/draft.ts'
+import {
+  type CommittedKey,
+  type PageMap,
+  pagesAround,
+  type RowSource
+} from '../evaluation/draft.ts'
 import {
   ABSENT_KEY,
   FETCHED_ROWS,
@@ -27,8 +32,6 @@ const KEY_MEMORY_BYTES = 512
 /** Guessing begins only after questions about single keys have taken this long. */
 const WAITED_MS_MIN = 200
 const GUESSING_RUNS_MAX = 2
-
-type PageMap = Map<number, Uint8Array | undefined>
 
 /**
  * The rows and permissions of a job, which it asks the node for. Each question waits for a turn of
@@ -92,14 +95,9 @@ export class JobRows implements RowSource {
     const readAhead = hasRoom
       ? Math.min(READ_AHEAD_PAGES_MAX, READ_AHEAD_PAGES_PER_MISS * this.#pageQuestions++)
       : 0
-    const pages = [page]
-    for (let distance = 1; distance <= readAhead / 2; distance++) {
-      for (const near of [page + distance, page - distance])
-        if (near >= 0 && !loaded.has(near)) pages.push(near)
-    }
-    for (const [at, bytes] of rowsOf(
-      this.#ask({ type: 'pages', storedKey, pages })
-    ).pages.entries()) {
+    const pages = pagesAround(page, readAhead, loaded)
+    const rows = rowsOf(this.#ask({ type: 'pages', storedKey, pages }))
+    for (const [at, bytes] of rows.pages.entries()) {
       loaded.set(pages[at] as number, bytes)
       this.#pageBytes += bytes?.length ?? 0
     }

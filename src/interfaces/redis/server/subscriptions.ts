@@ -45,8 +45,7 @@ export class Subscriptions {
   /** Returns a function that ends the subscription. */
   add(kind: SubscriptionKind, name: ByteString, subscriber: Subscriber): () => void {
     const byName = this.#byKind[kind]
-    const subscribers = byName.get(name) ?? new Set()
-    byName.set(name, subscribers.add(subscriber))
+    const subscribers = byName.getOrInsert(name, new Set()).add(subscriber)
     return () => {
       if (subscribers.delete(subscriber) && subscribers.size === 0) byName.delete(name)
     }

@@ -1,5 +1,4 @@
 import { LruMap } from '../../../../base/platform/lru-map.ts'
-import { commandKeys } from '../../engine/command.ts'
 import type { ExecutorDeps } from '../deps.ts'
 import type { Wait } from '../waits.ts'
 import { AwaitedKeys } from './awaited-keys.ts'
@@ -38,8 +37,7 @@ export class PopQueues {
    */
   #queueName({ call: { database }, blocked: { keys, retry } }: Pop): string {
     const { commands, settings } = this.#shared.deps
-    const spec = commands.find(retry[0])?.spec
-    const destinations = spec === undefined ? [] : commandKeys(spec, retry).slice(keys.length)
+    const destinations = commands.keysOf(retry).slice(keys.length)
     const groups = destinations.map((key) => settings.layout.groupOf(database, key))
     return JSON.stringify([database, keys.toSorted(), groups])
   }
