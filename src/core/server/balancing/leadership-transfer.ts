@@ -1,4 +1,4 @@
-import type { Clock, Timers } from '../../../base/platform/clock.ts'
+import type { TimeDeps } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { nodesInLeaderZones } from '../../../base/protocol/cluster/log-placement.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
@@ -31,6 +31,7 @@ interface TransferDeps {
 }
 
 interface EvictorDeps extends TransferDeps {
+  readonly deps: TimeDeps
   readonly diskMonitor: Pick<DiskMonitor, 'level'>
 }
 
@@ -53,19 +54,17 @@ export class LeaderBalancer implements Part {
   readonly everyMs = 1_100
   readonly onlyWhileServing = true
   readonly #node: BalancerDeps
-  readonly #clock: Clock
   readonly #linkedSince = new Map<string, number>()
   /** When each replica was last seen to follow each node. */
   readonly #followedAt = new WeakMap<LogReplica, Map<NodeId, number>>()
   #siblings: { readonly map: ClusterMap; readonly first: ReadonlyMap<LogId, LogId> } | undefined
 
-  constructor(node: BalancerDeps, clock: Clock) {
+  constructor(node: BalancerDeps) {
     this.#node = node
-    this.#clock = clock
   }
 
   tick(): void {
-    const now = this.#clock.monotonic()
+    const now = this.#node.nodeReplicas.clock.monotonic()
     const linked = new Set(this.#node.detector.relayedNodes)
     for (const { peer } of this.#node.peerLinks.links()) linked.add(peer)
     for (const peer of this.#linkedSince.keys())
@@ -76,7 +75,8 @@ export class LeaderBalancer implements Part {
     let remaining = TRANSFERS_MAX
     for (const replica of this.#node.nodeReplicas.logs()) {
       const { isLeader, leaderNode = '' } = replica
-      if (!isLeader) this.#onFollowing(replica, leaderNode, now)
+      if (!isLeader)
+        this.#followedAt.getOrInsertComputed(replica, () => new Map()).set(leaderNode, now)
       else if (remaining > 0) {
         const successors = this.#successorsOf(replica, inLeaderZones)
         if (successors.some((node) => this.#transferTo(node, replica, now))) remaining--
@@ -103,11 +103,6 @@ export class LeaderBalancer implements Part {
     if (this.#siblings?.map !== map) this.#siblings = { map, first: firstSiblings(map) }
     const first = this.#siblings.first.get(log)
     return first === undefined ? undefined : this.#node.nodeReplicas.getLog(first)?.leaderNode
-  }
-
-  #onFollowing(replica: LogReplica, leader: NodeId, now: number): void {
-    const times = this.#followedAt.get(replica) ?? new Map<NodeId, number>()
-    this.#followedAt.set(replica, times.set(leader, now))
   }
 
   #transferTo(successor: NodeId, replica: LogReplica, now: number): boolean {
@@ -160,13 +155,9 @@ function isAboutToLeave({ raft, locations }: LogReplica, voter: NodeId): boolean
 export class LeaderEvictor implements Part {
   readonly onlyWhileServing = true
   readonly #node: EvictorDeps
-  readonly #clock: Clock
-  readonly #timers: Timers
 
-  constructor(node: EvictorDeps, { clock, timers }: { clock: Clock; timers: Timers }) {
+  constructor(node: EvictorDeps) {
     this.#node = node
-    this.#clock = clock
-    this.#timers = timers
   }
 
   tick(): void {
@@ -175,12 +166,13 @@ export class LeaderEvictor implements Part {
 
   /** Transfers leadership where possible. Calls `done` when finished, or after at most 2 s. */
   run(done: () => void): void {
-    const deadline = this.#clock.monotonic() + HANDOVER_MS_MAX
+    const { clock, timers } = this.#node.deps
+    const deadline = clock.monotonic() + HANDOVER_MS_MAX
     const step = (): void => {
-      const isLate = this.#clock.monotonic() >= deadline
+      const isLate = clock.monotonic() >= deadline
       if (isLate) probe('server: stops before all leadership is transferred')
       if (!this.transferAll({ isStopping: true }) || isLate) done()
-      else this.#timers.after(HANDOVER_POLL_MS, step)
+      else timers.after(HANDOVER_POLL_MS, step)
     }
     step()
   }

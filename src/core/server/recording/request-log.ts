@@ -1,7 +1,7 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import type { Logger, LogLevel } from '../../../base/platform/logger.ts'
 import { OperationMetrics } from '../../../base/platform/metrics.ts'
-import { Malformed, unlessMalformed } from '../../../base/protocol/bytes.ts'
+import { unlessMalformed } from '../../../base/protocol/bytes.ts'
 import {
   decodeCommand,
   isPrepareType,
@@ -291,13 +291,7 @@ function keyOfRequest({ request, write }: FinishedRequest): Uint8Array | undefin
   const { kind, body } = request
   if (write !== undefined) return write.operation.key
   if (kind === 'get') return body
-  if (kind !== 'mutate') return undefined
-  try {
-    return keyOf(decodeCommand(body).operation)
-  } catch (error) {
-    if (!(error instanceof Malformed)) throw error
-    return undefined
-  }
+  return kind === 'mutate' ? unlessMalformed(() => keyOf(decodeCommand(body).operation)) : undefined
 }
 
 /** A request that was served is well-formed. */

@@ -95,9 +95,7 @@ class FairQueue {
   }
 
   add(read: DeferredRead): void {
-    const queue = this.#bySender.get(read.sender)
-    if (queue === undefined) this.#bySender.set(read.sender, { reads: [read], takesNewest: false })
-    else queue.reads.push(read)
+    this.#bySender.getOrInsert(read.sender, { reads: [], takesNewest: false }).reads.push(read)
     this.size++
   }
 

@@ -42,6 +42,7 @@ export class RequestPrefetcher {
     keys: readonly Uint8Array[],
     read: () => void
   ): void {
+    if (!this.isCold) return read()
     const { partitions } = (this.#deps.map() as ClusterMap).settings
     const rows = keys.map((key): UsedRow => {
       const group = groupOfPartition(partitionOf(key, partitions))

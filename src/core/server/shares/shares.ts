@@ -1,4 +1,5 @@
 import type { Clock } from '../../../base/platform/clock.ts'
+import { sumOf } from '../../../base/platform/sum.ts'
 import { Tally } from '../../../base/platform/tally.ts'
 import type { Holdings } from '../../../base/protocol/access/holdings.ts'
 import { issuerOf } from '../../../base/protocol/access/principal.ts'
@@ -156,9 +157,6 @@ function largestHolder(
   }
   return { ...largest, held: Math.ceil(largest.held) }
 }
-
-const sumOf = <T>(items: readonly T[], countOf: (item: T) => number): number =>
-  items.reduce((sum, item) => sum + countOf(item), 0)
 
 /** For a table that is also limited in size: how many average entries `size` amounts to. */
 export const entriesFor = (size: number, sizeMax: number, capacity: number): number =>

@@ -1,3 +1,4 @@
+import { sumOf } from '../../../base/platform/sum.ts'
 import {
   type KeyUsage,
   USAGE_REPORT,
@@ -58,9 +59,9 @@ function mergeUsers(all: readonly UserUsage[]): readonly UserUsage[] {
   const byUser = Map.groupBy(all, ({ user }) => user)
   return Array.from(byUser, ([user, rows]) => ({
     user,
-    requests: total(rows, 'requests'),
-    denied: total(rows, 'denied'),
-    limited: total(rows, 'limited')
+    requests: sumOf(rows, ({ requests }) => requests),
+    denied: sumOf(rows, ({ denied }) => denied),
+    limited: sumOf(rows, ({ limited }) => limited)
   })).sort((a, b) => b.requests - a.requests)
 }
 
@@ -68,9 +69,6 @@ function mergeKeys(all: readonly KeyUsage[]): readonly KeyUsage[] {
   const byKey = Map.groupBy(all, ({ key }) => keyText(key))
   return Array.from(byKey, ([key, rows]) => ({
     key: keyBytes(key),
-    perMinute: total(rows, 'perMinute')
+    perMinute: sumOf(rows, ({ perMinute }) => perMinute)
   })).sort((a, b) => b.perMinute - a.perMinute)
 }
-
-const total = <F extends string>(rows: readonly Record<F, number>[], field: F): number =>
-  rows.reduce((sum, row) => sum + row[field], 0)
