@@ -30,9 +30,9 @@ interface LifecycleOptions extends TimeDeps {
 
 /** Reports when a node is ready, and releases its resources when it stops or fails. */
 export class Lifecycle {
-  readonly ready: Promise<void>
+  readonly #settleReady = Promise.withResolvers<void>()
+  readonly ready = this.#settleReady.promise
   readonly #options: LifecycleOptions
-  readonly #settleReady: { resolve(): void; reject(reason: Error): void }
   readonly #faultReported = Promise.withResolvers<void>()
   #server: NodeServer | undefined
   #healthLog: HealthLog | undefined
@@ -44,9 +44,6 @@ export class Lifecycle {
 
   constructor(options: LifecycleOptions) {
     this.#options = options
-    const { promise, resolve, reject } = Promise.withResolvers<void>()
-    this.ready = promise
-    this.#settleReady = { resolve, reject }
     // Avoid an unhandled rejection: `onFatal` reports the fault as well.
     this.ready.catch(() => undefined)
     this.#pollReady()

@@ -31,16 +31,11 @@ const NEGOTIATION_ERROR_NAMES = ['UnsupportedProtocolError', 'MuxerUnavailableEr
  * is returned only if every address refused the connection.
  */
 export function dialFailureOf(error: unknown): DialFailure {
-  if (
-    isError(error) &&
-    'errors' in error &&
-    Array.isArray(error.errors) &&
-    error.errors.length > 0
-  ) {
+  if (!isError(error)) return 'unreachable'
+  if ('errors' in error && Array.isArray(error.errors) && error.errors.length > 0) {
     const [first, ...rest] = error.errors.map(dialFailureOf)
     return first !== undefined && rest.every((other) => other === first) ? first : 'unreachable'
   }
-  if (!isError(error)) return 'unreachable'
   const { message, name } = error
   const code = 'code' in error ? String(error.code) : ''
   if (Object.hasOwn(CODES, code)) return CODES[code] as DialFailure

@@ -10,7 +10,7 @@ import { yamux } from '@libp2p/yamux'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p, type Libp2p, type Libp2pOptions } from 'libp2p'
 import { realClock } from '../../platform/system.ts'
-import { utf8 } from '../../protocol/bytes.ts'
+import { concatBytes, utf8 } from '../../protocol/bytes.ts'
 import { ListenError, type ListenFailure } from '../errors.ts'
 import type { PeerId } from '../transport.ts'
 import { checkMultistreamHeader } from './libp2p-errors.ts'
@@ -172,10 +172,7 @@ export async function prologueOf(clusterKey: Uint8Array | undefined): Promise<Ui
   const tag = utf8('keymesh/1/')
   if (clusterKey === undefined) return tag
   const digest = await crypto.subtle.digest('SHA-256', new Uint8Array(clusterKey))
-  const prologue = new Uint8Array(tag.length + digest.byteLength)
-  prologue.set(tag)
-  prologue.set(new Uint8Array(digest), tag.length)
-  return prologue
+  return concatBytes([tag, new Uint8Array(digest)])
 }
 
 /** Whether `address` has an IP address or host name, a TCP port, and optionally `/p2p/ID`. */
