@@ -192,8 +192,8 @@ export const OTHER_MUTANTS: readonly Mutant[] = [
     description: 'the anchor of a batch does not store its result',
     edits: [
       {
-        file: 'src/core/state/write-batch.ts',
-        from: 'anchor.storeResult(admission, command.seq, result)',
+        file: 'src/core/state/state-machine.ts',
+        from: 'this.#sessions.storeResult(session, command.seq, result)',
         to: ''
       }
     ],

@@ -16,7 +16,6 @@ import { loadSavedState } from '../state/saved-state/meta.ts'
 import { StateMachine } from '../state/state-machine.ts'
 import type { RecoveredGroup } from '../storage/log/log.ts'
 import { Decisions, type SurvivingGroups } from '../two-phase-commit/recovery.ts'
-import { OrphanedBatches } from './orphaned-batches.ts'
 import { bootstrapMapOn, type StoredReplica } from './recovery-source.ts'
 
 const SPANS_PARTITIONS = new Set<unknown>(['transact', 'prepare-round', 'decide-round'])
@@ -32,7 +31,6 @@ interface OpenLog {
   readonly states: LogState
   readonly entries: Iterator<Entry>
   readonly own: ReadonlySet<GroupId>
-  readonly orphans: OrphanedBatches
   /** Whether it could not adopt a log, whose partitions then miss the later entries. */
   hasMissedMerge: boolean
 }
@@ -70,16 +68,11 @@ export class LogReplay {
       if (log === undefined || states === undefined) continue
       const { start } = log
       const { index: committed, term } = states.applied
-      const missing = listed.filter((group) => !states.writes(group))
-      const orphans = new OrphanedBatches(missing)
-      states.orphans = orphans
+      for (const group of listed) if (!states.writes(group)) states.absent.add(group)
       for (const { index, kind, data } of entriesAfter(start, start.snapshot.index)) {
         if (kind !== 'command') continue
         this.decisions.add(log.group, data, index <= committed)
         this.clusterVersion = Math.max(this.clusterVersion, clusterVersionIn(data))
-        if (index > committed || missing.length === 0) continue
-        for (const [group, commands] of commandsByGroup(log.group, data))
-          orphans.onFlushed(group, commands)
       }
       for (const { group, chunks } of states.partitions)
         if (chunks.pending) this.decisions.oldCommits.onChunksPending(group)
@@ -87,13 +80,7 @@ export class LogReplay {
       // A log whose term does not match the state is left over from before a snapshot.
       if (termAt(start, committed) !== term) continue
       const entries = entriesAfter(start, committed)
-      this.#open.push({
-        states,
-        entries,
-        own: new Set(states.groups),
-        orphans,
-        hasMissedMerge: false
-      })
+      this.#open.push({ states, entries, own: new Set(states.groups), hasMissedMerge: false })
     }
   }
 
@@ -108,16 +95,14 @@ export class LogReplay {
 
   /** Returns false if the rest of the log cannot be applied. */
   #apply(log: OpenLog, entry: Entry): boolean {
-    const { states, orphans } = log
-    let ofHost: readonly Uint8Array[] = []
+    const { states } = log
     try {
       for (const [group, commands] of entry.kind === 'command'
         ? commandsByGroup(states.group, entry.data)
         : []) {
         this.#countSkipped(commands, states)
-        if (!states.writes(group) && !orphans.standsInFor(group))
+        if (!states.writes(group) && !states.absent.has(group))
           this.#markSkippedBatches(commands, states)
-        if (group === states.group) ofHost = commands
         const state = states.get(group)
         if (state === undefined && log.hasMissedMerge && !log.own.has(group))
           this.outdated.add(group)
@@ -126,7 +111,6 @@ export class LogReplay {
         this.decisions.abortBeforeDecide(commands, state, this.states)
       }
       states.apply(entry, (group) => this.#logs.get(group))
-      orphans.onReplayed(ofHost)
       return true
     } catch (cause) {
       // The source of a merge is lost.

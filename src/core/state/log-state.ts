@@ -2,7 +2,7 @@ import { panic, unreachable } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import type { LogChange, NewLog } from '../../base/protocol/cluster/log-change.ts'
 import type { Command, Operation } from '../../base/protocol/commands/command.ts'
-import type { BatchedResult } from '../../base/protocol/commands/result.ts'
+import type { BatchedResult, Result } from '../../base/protocol/commands/result.ts'
 import { attemptInOrder, type BatchedWrite } from '../../base/protocol/commands/write-batch.ts'
 import { isRoundStep } from '../../base/protocol/commit/round-steps.ts'
 import { isDigestRange, type Part } from '../../base/protocol/commit/transaction.ts'
@@ -24,7 +24,6 @@ import { runRoundStep } from './round-steps.ts'
 import { StateDamaged } from './rows/damage.ts'
 import type { ApplyResult, StateMachine } from './state-machine.ts'
 import type { LogRanges } from './two-phase-commit/intents.ts'
-import { runWriteBatch } from './write-batch.ts'
 
 export interface AppliedEntry {
   /** One for each command. */
@@ -71,8 +70,8 @@ const NO_CONFIGURATION = new Uint8Array(0)
 export class LogState {
   readonly group: LogId
   readonly host: StateMachine
-  /** For a recovery: decides whether a batch is applied although the log lacks its anchor. */
-  orphans: { admit(anchor: GroupId, batch: Command): boolean } | undefined
+  /** For a recovery: the partitions of the log that are absent. Their batches apply without them. */
+  readonly absent = new Set<GroupId>()
   /** A log does not split while it has any, because each is stored in only one partition. */
   readonly rangeIntents: LogRanges = new Map()
   /** Only while the replica leads. Each entry hands it to the partitions that it changes. */
@@ -271,17 +270,17 @@ export class LogState {
 
   #run(group: GroupId, command: Command | undefined, step: Step): ApplyResult {
     const state = this.#enter(group, step)
-    if (state === undefined) {
-      if (command?.operation.type === 'write-batch' && this.orphans?.admit(group, command))
-        attemptInOrder(command.operation, (write) => this.#runBatched(command, write, step))
-      return SKIPPED
-    }
-    if (command === undefined) return DONE
+    if (command === undefined) return state === undefined ? SKIPPED : DONE
     const { operation } = command
-    if (operation.type === 'write-batch')
-      return runWriteBatch(command, operation, state, (write) =>
-        this.#runBatched(command, write, step)
-      )
+    if (operation.type === 'write-batch') {
+      const run = (): Result => ({
+        type: 'batched',
+        results: attemptInOrder(operation, (write) => this.#runBatched(command, write, step))
+      })
+      if (this.absent.has(group)) run()
+      return state?.anchorBatch(command, run) ?? SKIPPED
+    }
+    if (state === undefined) return SKIPPED
     if (!state.history.isRecording) return this.#execute(state, command, step)
     if (step.recordedBytes >= RECORDED_BYTES_MAX && isPostponable(operation)) return POSTPONED
     const before = this.#recordedBytes(state, operation)
@@ -350,6 +349,7 @@ export class LogState {
     const layout = isNew ? { ...before, epoch, offers: new Map(), refused: NONE } : before
     switch (change.step) {
       case 'split':
+        for (const group of change.logs.flatMap((log) => log.partitions)) this.absent.delete(group)
         if (isNew && this.rangeIntents.size === 0 && this.#maySplit(change.logs)) {
           this.#layout = { ...layout, lastSplit: this.#applied }
           moved.created.push(...change.logs.map((log) => this.#splitOff(log, epoch)))

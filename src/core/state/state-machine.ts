@@ -506,6 +506,24 @@ export class StateMachine {
     return { type: 'result', result }
   }
 
+  rejectionOfBatch(command: Command, time: number): FinalResult | undefined {
+    const code = this.#sessions.rejectionOfBatch(command, this.#applied.index, time)
+    return code && this.#rejected(code)
+  }
+
+  /**
+   * Lets `run` apply a batch that has this partition as its anchor, and stores the result. The
+   * leader has admitted the batch, so neither pending chunks nor the table of sessions refuse it.
+   */
+  anchorBatch(command: Command, run: () => Result): FinalResult {
+    const before = this.lookup(command.session, command.seq)
+    if (before !== undefined) return before
+    const session = this.#sessions.admitBatch(command, this.nextContext())
+    const result = run()
+    this.#sessions.storeResult(session, command.seq, result)
+    return { type: 'result', result }
+  }
+
   /** Runs one write of the batch `command`. Returns undefined if anything is in its way. */
   runBatched(command: Command, write: BatchedWrite): BatchedResult | undefined {
     const { barriers, transactions } = this

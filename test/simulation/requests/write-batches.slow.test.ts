@@ -255,6 +255,44 @@ test('a batch applies once if its leader dies before it replies', () => {
   expect(fixture.getMany(['a', 'b', 'c'])).toEqual(['2', '2', '2'])
 })
 
+describe('a recovery would apply every batch in a log, so no command enters the log', () => {
+  function openLeader(options: Parameters<typeof open>[1] = {}) {
+    const { fixture, cluster } = open(3, options)
+    const leader = fixture.leaderOf('n')
+    const writes = [{ group: groupOf(utf8('n'), PARTITIONS), operation: add('n') }]
+    const codes: string[] = []
+    const send = (session: string, knownApplied = 1): void => {
+      const id = { session: session.repeat(32), seq: 1, ackedUpTo: 0, knownApplied }
+      const bytes = encodeCommand({ ...id, operation: { type: 'write-batch', writes } })
+      const respond = ({ code }: { code: string }) => void codes.push(code || 'ok')
+      fixture.replicaOf(leader, 'n')?.mutate(bytes, { respond, isExpired: () => false })
+    }
+    const { entryCommands } = serverOf(leader).nodeReplicas.counts
+    const before = entryCommands.sum
+    return { cluster, codes, send, logged: () => entryCommands.sum - before }
+  }
+
+  test('for a batch whose session is refused', () => {
+    const { cluster, codes, send, logged } = openLeader({ stateLimits: { sessionsMax: 2 } })
+    for (const session of 'abc') {
+      send(session)
+      cluster.run(50)
+    }
+    send('d', 1_000_000)
+    cluster.run(50)
+    expect(codes.slice(-2)).toEqual(['overloaded', 'session_expired'])
+    expect(logged()).toBe(codes.filter((code) => code === 'ok').length)
+  })
+
+  test('for the second copy of a batch that is not applied yet', () => {
+    const { cluster, codes, send, logged } = openLeader()
+    send('a')
+    send('a')
+    cluster.run(50)
+    expect([codes, logged()]).toEqual([['ok', 'ok'], 1])
+  })
+})
+
 test('a retry keeps the results and the skips of the first attempt, through a split and a merge', () => {
   const fixture = new LogsFixture('batches', 1)
   const keys = [1, 2].map((group) => utf8(`{${utf8Text(keyIn(group))}}n`))

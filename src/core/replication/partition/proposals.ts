@@ -33,6 +33,8 @@ interface Item {
 export class Proposal {
   /** The size of the commands, plus that of the stored values which they copy into intents. */
   bytes = 0
+  /** The session and sequence number of each batch of writes. */
+  batches: Set<string> | undefined
   readonly term: Term
   /** `index` and `proposedAt` are set when Raft appends the entry. */
   index: Index = 0

@@ -25,15 +25,27 @@ interface Step {
   readonly command: Command
 }
 
-/** Proposes a batch, without the writes that would wait or be refused if they came alone. */
+/**
+ * Proposes a batch, without the writes that would wait or be refused if they came alone.
+ *
+ * A batch enters the log at most once, and its anchor cannot refuse it there. So a recovery that
+ * has lost the anchor applies the same writes as the log did. That needs a leader which knows the
+ * fate of every earlier attempt, and which checks the session in place of the state machine.
+ */
 export function submitWriteBatch(anchor: WrittenReplica, write: Write): void {
   const { command, responder } = write
   const { operation } = command
   assert(operation.type === 'write-batch', 'the command is no batch of writes')
   if (!anchor.mayServe) return responder.respond(anchor.notLeader())
-  const stored = lookupResult(anchor.state, command)
-  const reply = stored
-    ? commandReply(anchor.state.applied.index, stored)
+  const { log, state, group } = anchor
+  const name = `${command.session}${command.seq}`
+  if (!log.isCurrent || log.unapplied.some(({ batches }) => batches?.has(name))) {
+    probe('replication: a batch waits for the entries before it')
+    return void log.add({ group, onResult: () => write.submit(write) }, responder)
+  }
+  const final = lookupResult(state, command) ?? state.rejectionOfBatch(command, log.clock.peek())
+  const reply = final
+    ? commandReply(state.applied.index, final)
     : anchor.writes.versionRefusal(command)
   if (reply !== undefined) return responder.respond(reply)
   if (obstacleOf(anchor, { operation: EMPTY_BATCH })) return responder.respond(BATCH_SKIPPED)
@@ -46,7 +58,9 @@ export function submitWriteBatch(anchor: WrittenReplica, write: Write): void {
   })
   if (admitted === undefined) return responder.respond(BATCH_SKIPPED)
   const checked = admitted === operation ? write : withBatch(write, admitted)
-  const proposal = anchor.log.add(anchor.writes, responder, checked)
+  const proposal = log.add(anchor.writes, responder, checked)
+  proposal.batches ??= new Set()
+  proposal.batches.add(name)
   for (const step of steps) step.replica.writes.onProposed(step.command, proposal)
 }
 

@@ -227,17 +227,33 @@ export class Sessions {
   ): Session | Rejection {
     const { seq, ackedUpTo } = command
     if (seq <= ackedUpTo) return 'stale_request'
-    // A valid `knownApplied` is never ahead of the group's log.
-    if (command.knownApplied > context.index) return 'session_expired'
-    const minKnownApplied = session?.minKnownApplied ?? this.#minKnownAppliedAt(context.index)
-    if (command.knownApplied < minKnownApplied) return 'session_expired'
+    if (this.#hasExpired(command, session, context.index)) return 'session_expired'
     if (session !== undefined && !this.#canStoreResult(session, ackedUpTo, context, countsReplies))
       return 'overloaded'
-    const admitted = session ?? this.#open(command.session, minKnownApplied, context)
+    const admitted = session ?? this.#open(command.session, context)
     if (typeof admitted === 'string') return admitted
     this.#acknowledge(admitted, ackedUpTo)
     this.touch(admitted, context)
     return admitted
+  }
+
+  /** Why a batch of writes without a stored result must not enter the log after `index`. */
+  rejectionOfBatch(command: Command, index: number, time: number): Rejection | undefined {
+    const session = this.#sessions.get(command.session)
+    if (this.#hasExpired(command, session, index + 1)) return 'session_expired'
+    if (session !== undefined && this.#isFull(session)) return 'overloaded'
+    const hasSpace = !this.#lacksSpace(session) || !this.#evictable(time, session).next().done
+    return hasSpace ? undefined : 'overloaded'
+  }
+
+  /** Like `admit`, after the leader's `rejectionOfBatch`. Batches in flight may exceed a limit. */
+  admitBatch({ session: id, ackedUpTo }: Command, context: CommandPosition): Session {
+    const known = this.#sessions.get(id)
+    const session = known ?? newSession(id, this.#minKnownAppliedAt(context.index), context)
+    this.#evictForSpace(context, known)
+    this.#acknowledge(session, ackedUpTo)
+    this.touch(session, context)
+    return session
   }
 
   storeResult(session: Session, seq: number, result: Result): void {
@@ -255,8 +271,7 @@ export class Sessions {
     result: Result,
     context: CommandPosition
   ): boolean {
-    const known = this.#sessions.get(id)
-    const session = known ?? this.#open(id, this.#minKnownAppliedAt(context.index), context)
+    const session = this.#sessions.get(id) ?? this.#open(id, context)
     if (typeof session === 'string') return false
     this.touch(session, context)
     if (seq > session.ackedUpTo && !session.results.has(seq)) this.storeResult(session, seq, result)
@@ -338,8 +353,9 @@ export class Sessions {
    * Creates a session, first evicting idle sessions if the table is full. Waiting for them to
    * expire could take years in a quiet partition, because expiry is counted in log entries.
    */
-  #open(id: SessionId, minKnownApplied: number, context: CommandPosition): Session | Rejection {
-    return this.#evictForSpace(context) ? newSession(id, minKnownApplied, context) : 'overloaded'
+  #open(id: SessionId, context: CommandPosition): Session | Rejection {
+    const session = newSession(id, this.#minKnownAppliedAt(context.index), context)
+    return this.#evictForSpace(context) ? session : 'overloaded'
   }
 
   /**
@@ -347,15 +363,32 @@ export class Sessions {
    * it also makes space for a new session. Returns false if too few sessions are idle.
    */
   #evictForSpace(context: CommandPosition, session?: Session): boolean {
-    const { sessionsMax, resultsMax } = this.#limits
-    const isFull = (): boolean => session === undefined && this.#sessions.size >= sessionsMax
-    while (this.#results >= resultsMax || isFull()) {
+    while (this.#lacksSpace(session)) {
       const [oldest] = this.#evictable(context.time, session)
       if (oldest === undefined) return false
       probe('state: an idle session is evicted for space')
       this.#evictEarly(oldest)
     }
     return true
+  }
+
+  #lacksSpace(session: Session | undefined): boolean {
+    const { sessionsMax, resultsMax } = this.#limits
+    return this.#results >= resultsMax || (session === undefined && this.count >= sessionsMax)
+  }
+
+  #isFull({ results, keys }: Session): boolean {
+    return results.size >= this.#limits.sessionResultsMax || keys >= this.#limits.sessionKeysMax
+  }
+
+  /** A valid `knownApplied` is never ahead of the group's log. */
+  #hasExpired(
+    { knownApplied }: Pick<Command, 'knownApplied'>,
+    session: Session | undefined,
+    index: number
+  ): boolean {
+    const minKnownApplied = session?.minKnownApplied ?? this.#minKnownAppliedAt(index)
+    return knownApplied > index || knownApplied < minKnownApplied
   }
 
   #evictEarly(session: Session): void {
@@ -408,9 +441,8 @@ export class Sessions {
     context: CommandPosition,
     countsReplies: boolean
   ): boolean {
-    const { sessionResultsMax, sessionKeysMax, resultsMax } = this.#limits
-    const hasSpace = session.results.size < sessionResultsMax && session.keys < sessionKeysMax
-    if (hasSpace && this.#results < resultsMax) return true
+    if (!this.#isFull(session) && !this.#lacksSpace(session)) return true
+    const { sessionResultsMax, sessionKeysMax } = this.#limits
     let [results, keys] = [0, 0]
     for (const [seq, result] of session.results) {
       if (seq <= ackedUpTo) continue

@@ -15,6 +15,7 @@ import {
 } from '../../../../src/base/protocol/limits.ts'
 import { RECORDED_BYTES_MAX } from '../../../../src/core/state/history/entry-limit.ts'
 import { add, drop, put } from '../../../support/state/partition-fixture.ts'
+import { LogFixture, MEMBERS } from './log-fixture.ts'
 import { CLIENT, member, part, RoundFixture } from './round-fixture.ts'
 
 const HEADER = { session: CLIENT, seq: 300, ackedUpTo: 0, knownApplied: 1 }
@@ -42,6 +43,26 @@ test('each write has a revision of its own, and a duplicate repeats the results'
   log.restart()
   expect(resultsOf(log, 1, batch)).toEqual(results)
   expect(log.text(2, 'n')).toBe('2')
+})
+
+test('a batch in the log runs although its session would be refused by now', () => {
+  const log = new RoundFixture(1, 2)
+  const late = { knownApplied: 1_000 }
+  expect(log.run(1, 1, add('n'), late)).toMatchObject({ code: 'session_expired' })
+  expect(log.run(1, 2, batchOf([2, add('n')]), late)).toMatchObject({ type: 'batched' })
+  expect(log.text(2, 'n')).toBe('1')
+})
+
+test('a recovery applies a batch without its anchor, unless the anchor was in another log', () => {
+  const [absent, elsewhere] = [3, 4]
+  const log = new LogFixture(1, 2)
+  const batch = batchOf([absent, add('m')], [2, add('n')])
+  log.log.absent.add(absent)
+  log.run(absent, 1, batch)
+  log.run(elsewhere, 2, batch)
+  log.change({ step: 'split', epoch: 1, logs: [{ partitions: [absent], members: MEMBERS }] })
+  log.run(absent, 3, batch)
+  expect(log.text(2, 'n')).toBe('1')
 })
 
 test('a write that could run does not overtake a skipped write of its key', () => {
