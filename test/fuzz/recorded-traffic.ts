@@ -9,6 +9,7 @@ import type { Channel } from '../../src/base/transport/transport.ts'
 import { decodeGroupMessages } from '../../src/core/raft/codec.ts'
 import { SimulatedClient } from '../../src/testing/simulation/client.ts'
 import { addressOf } from '../../src/testing/simulation/node.ts'
+import { getMany } from '../support/simulation/get-many.ts'
 import { SmallCluster } from './small-cluster.ts'
 
 export interface RecordedFrame {
@@ -125,7 +126,7 @@ function runWorkload(cluster: SmallCluster, client: SimulatedClient, count: numb
     left += 3
     const checks = [{ type: 'revision', key, revision: 1 }] as const
     client.call({ kind: 'log-read', group: 1, keys: [key], scans: [], checks }, 20_000, done)
-    client.call({ kind: 'get-many', keys: [key, utf8(`{key ${i % 17}}`)] }, 20_000, done)
+    client.call(getMany([key, utf8(`{key ${i % 17}}`)]), 20_000, done)
     // A node that reads from its own follower sends a query for the commit index.
     const get = { kind: 'get', key, consistency: 'strong' } as const
     cluster.nodes[0]?.server?.localClient.call(get, { timeoutMs: 20_000 }, done)

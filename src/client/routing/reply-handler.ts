@@ -24,7 +24,7 @@ import { candidatesFor } from './replica-selection.ts'
 const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is full', 20)
 
 /** The time of other requests, such as scans and long polls, says little about queueing. */
-const MEASURED: ReadonlySet<RequestKind> = new Set(['get', 'get-many', 'log-read', 'mutate'])
+const MEASURED: ReadonlySet<RequestKind> = new Set(['get', 'log-read', 'mutate'])
 const NONE = [] as const
 
 interface Answer {
@@ -164,7 +164,6 @@ function onAccepted(routing: Routing, answer: Answer, now: number): void {
 /** What a reply shows of other groups on its node. Later session reads must reflect it. */
 function otherGroupsOf(result: CallResults[CallKind]): readonly (ScannedGroup | undefined)[] {
   if (result.kind === 'watch') return result.pages
-  if (result.kind === 'get-many') return result.reads
   if (result.kind === 'log-read') return [...result.reads, ...result.scanned]
   if (result.kind === 'write-batch') return result.outcomes
   return result.kind === 'merged-scan' ? result.groups : NONE

@@ -7,12 +7,7 @@ import type { StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
 import { LogScan } from '../operations/transactions/log-scan.ts'
 import { mapWithLogReads, readAll } from '../operations/transactions/read-keys.ts'
 import type { TransactionRetries } from '../operations/transactions/transaction-retries.ts'
-import {
-  distinct,
-  nameOfKey,
-  type ReadKey,
-  type ReadSet
-} from '../operations/transactions/transaction-steps.ts'
+import { nameOfKey, type ReadKey } from '../operations/transactions/transaction-steps.ts'
 import type { CallbackWork } from './callback-work.ts'
 import type { AttemptSource } from './transaction-attempt.ts'
 import type { TransactionScan } from './transaction-scan.ts'
@@ -25,7 +20,8 @@ export class ClusterSource implements AttemptSource {
   readonly readSet = new Map<string, ReadKey>()
   readonly #retryLoop: TransactionRetries
   readonly #controller: AbortController
-  readonly #reads = new Map<string, Promise<ReadKey>>()
+  /** For each key, the read that adds it to `readSet`. */
+  readonly #requests = new Map<string, Promise<void>>()
   /** It ignores a later upgrade, because no stamp would cover the pages that a scan has by then. */
   readonly #scansByLog: boolean
 
@@ -45,13 +41,20 @@ export class ClusterSource implements AttemptSource {
   }
 
   async read(keys: readonly Uint8Array[], work: CallbackWork) {
-    const unread = distinct(keys).filter((key) => !this.#reads.has(nameOfKey(key)))
-    this.#startReads(
-      unread.filter((key) => !this.#readHandedOver(key)),
-      work
-    )
-    const seen = await Promise.all(keys.map((key) => this.#reads.get(nameOfKey(key))))
-    return seen.map((read) => read?.record)
+    const names = keys.map(nameOfKey)
+    const unread = new Map<string, Uint8Array>()
+    for (const [i, name] of names.entries()) {
+      if (this.#requests.has(name) || this.readSet.has(name)) continue
+      const handedOver = this.#retryLoop.takeHandedOver(keys[i] as Uint8Array)
+      if (handedOver === undefined) unread.set(name, keys[i] as Uint8Array)
+      else this.readSet.set(name, handedOver)
+    }
+    if (unread.size > 0) {
+      const request = this.#fetch([...unread.values()], work)
+      for (const name of unread.keys()) this.#requests.set(name, request)
+    }
+    await Promise.all(new Set(names.map((name) => this.#requests.get(name))))
+    return names.map((name) => this.readSet.get(name)?.record)
   }
 
   async *scan(query: StreamQuery, scan: TransactionScan): AsyncGenerator<StreamEntry> {
@@ -66,23 +69,13 @@ export class ClusterSource implements AttemptSource {
     yield* iterateScan(scan.byLog?.context ?? context, stored, options)
   }
 
-  #readHandedOver(key: Uint8Array): boolean {
-    const read = this.#retryLoop.takeHandedOver(key)
-    if (read === undefined) return false
-    const name = nameOfKey(key)
-    this.readSet.set(name, read)
-    this.#reads.set(name, Promise.resolve(read))
-    return true
-  }
-
-  #startReads(keys: readonly Uint8Array[], work: CallbackWork): void {
-    if (keys.length === 0) return
-    const all = new Promise<ReadSet>((resolve, reject) => {
+  #fetch(keys: readonly Uint8Array[], work: CallbackWork): Promise<void> {
+    return new Promise((resolve, reject) => {
       work.beginRead()
       spawn(readAll(this.#retryLoop, { keys, consistency: 'strong' }), (read) => {
         if (read.ok) {
           for (const [name, seen] of read.reads) this.readSet.set(name, seen)
-          resolve(read.reads)
+          resolve()
           return work.endRead()
         }
         const error = this.signal.aborted ? this.signal.reason : errorOf(read.failure)
@@ -90,9 +83,5 @@ export class ClusterSource implements AttemptSource {
         work.endRead(error)
       })
     })
-    for (const name of keys.map(nameOfKey)) {
-      const read = all.then((reads) => reads.get(name) as ReadKey)
-      this.#reads.set(name, read)
-    }
   }
 }

@@ -77,7 +77,7 @@ export class PendingWrites {
    * none.
    */
   get(key: Uint8Array): PendingValue | undefined {
-    const pending = this.#byName.get(nameOfKey(key))
+    const pending = this.size > 0 ? this.#byName.get(nameOfKey(key)) : undefined
     if (pending === undefined) return undefined
     const { write, steps } = pending
     if (write.type === 'delete') return { replacesStored: true, applyTo: () => undefined }

@@ -1,6 +1,10 @@
 import { indexOfFirst } from '../../base/platform/binary-search.ts'
 import { compareBytes, utf8 } from '../../base/protocol/bytes.ts'
-import { type KeyRevision, rangeDigest } from '../../base/protocol/commit/range-check.ts'
+import {
+  type DigestRange,
+  type KeyRevision,
+  rangeDigest
+} from '../../base/protocol/commit/range-check.ts'
 import type { KeyCheck, WorkCheck } from '../../base/protocol/commit/transaction.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
@@ -10,7 +14,6 @@ import { fullKeyOf } from '../keys/scan.ts'
 import type { ScanPrefix, StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
 import type { LogScan } from '../operations/transactions/log-scan.ts'
 import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
-import type { ScannedRange } from '../operations/transactions/range-verification.ts'
 import type { ReadCheck } from '../operations/transactions/read-checks.ts'
 import { groupOf } from '../routing/calls/transaction-plan.ts'
 import type { PendingWrites } from './pending-writes.ts'
@@ -56,8 +59,6 @@ export class TransactionScan {
    * revision check keeps its key from expiring during the commit.
    */
   readonly #expiring: KeyCheck[] = []
-  /** The lowest applied index among the pages of each group. */
-  readonly #readAt = new Map<GroupId, number>()
   #reached: Position | 'nothing' | 'end' = 'nothing'
 
   constructor(query: StreamQuery, writes: PendingWrites, partitions: number) {
@@ -122,11 +123,7 @@ export class TransactionScan {
   /** With a limit, reads on if the callback has deleted so many keys ahead that more are needed. */
   async *#stored(read: ScanDeps['read']): AsyncGenerator<StreamEntry> {
     const { limit: wanted, span, reverse } = this.#query
-    const onRead: StreamQuery['onRead'] = (groups) => {
-      for (const { group, applied } of groups)
-        this.#readAt.set(group, Math.min(applied, this.#readAt.get(group) ?? applied))
-    }
-    const query = { ...this.#query, prefixes: this.#prefixes, marksLeases: true, onRead }
+    const query = { ...this.#query, prefixes: this.#prefixes, marksLeases: true }
     for (let last: Position | undefined; ;) {
       this.#readJournal()
       // Each written key can hide a stored one. A later read repeats the last key of each prefix.
@@ -201,7 +198,7 @@ export class TransactionScan {
     })
   }
 
-  #digestsOf(prefix: ScanPrefix, span: KeySpan): readonly ScannedRange[] {
+  #digestsOf(prefix: ScanPrefix, span: KeySpan): readonly DigestRange[] {
     const byGroup = Map.groupBy(
       this.#seen.get(prefix) ?? [],
       ({ key }): GroupId => groupOf(key, this.#partitions)
@@ -209,8 +206,7 @@ export class TransactionScan {
     return prefix.groups.map((group) => {
       const entries = byGroup.get(group) ?? []
       if (this.#query.reverse) entries.reverse()
-      const found = { count: entries.length, digest: rangeDigest(entries) }
-      return { type: 'range', ...span, group, ...found, readAt: this.#readAt.get(group) }
+      return { type: 'range', ...span, group, count: entries.length, digest: rangeDigest(entries) }
     })
   }
 

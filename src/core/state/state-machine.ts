@@ -9,7 +9,6 @@ import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { type GroupId, type SessionId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { isDataOperation } from '../../base/protocol/keys/operation.ts'
 import type { KeyRecord } from '../../base/protocol/keys/record.ts'
-import type { KeySpan } from '../../base/protocol/reads/scan.ts'
 import { type EvaluationOperation, isEvaluation } from '../../base/protocol/redis/operations.ts'
 import type { Index, Term } from '../raft/types.ts'
 import { Backups } from './backup/backups.ts'
@@ -377,11 +376,6 @@ export class StateMachine {
 
   absentSince(key: Uint8Array): Index {
     return this.#keys.creations.boundOf(key)
-  }
-
-  /** An index after which no key has been created in `span`. */
-  lastCreationIn(span: KeySpan): Index {
-    return this.#keys.creations.boundIn(span)
   }
 
   /** Tracks `key` individually, so that creating other keys does not raise `absentSince(key)`. */

@@ -47,8 +47,8 @@ function observedCall(context: CallContext, oldest: Map<GroupId, number>): CallC
   const observe = (outcome: CallOutcome): void => {
     if (!outcome.ok) return
     const isSingle = outcome.kind === 'get' || outcome.kind === 'scan'
-    const reads = outcome.kind === 'get-many' ? outcome.reads : isSingle ? [outcome] : []
-    for (const { group, applied } of reads)
+    const reads = outcome.kind === 'log-read' ? outcome.reads : isSingle ? [outcome] : []
+    for (const { group, applied } of reads.filter((read) => read !== undefined))
       oldest.set(group, Math.min(applied, oldest.get(group) ?? applied))
   }
   return (operation, options, done) => {

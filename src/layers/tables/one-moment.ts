@@ -4,21 +4,27 @@ import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import type { Tx } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import type { Snapshot } from '../../client/api/snapshot-api.ts'
+import { internalsOf } from '../../client/calls/internals.ts'
 import { hasCode } from '../../client/calls/promises.ts'
+import { mapWithLogReads } from '../../client/operations/transactions/read-keys.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
+import { CheckedReads, TooManyKeys } from './checked-reads.ts'
 import { IndexDroppedError } from './errors.ts'
 import type { Executor, Source, StoredRow } from './executor.ts'
 import { fixedValues, planWith, wholeOf } from './planner.ts'
 import type { CheckedQuery } from './query.ts'
 import { BATCH_ROWS, inBatches, type QueryReader, readerOf, transactionReader } from './reader.ts'
 import { type Answer, runQuery } from './reads.ts'
-import { TooManyKeys, VerifiedReads } from './verified-reads.ts'
 
 /** A larger transaction may keep writers waiting for longer than opening a snapshot does. */
 const TRANSACTION_KEYS_MAX = 2_000
 /** The default time limit for a query whose rows keep changing, as for a transaction. */
 const TIMEOUT_MS = 30_000
 const RETRY_DELAY_MS = 250
+const NEEDS_UPGRADE = failure(
+  'too_few_nodes',
+  'without a snapshot, a query of so many rows needs cluster version 8; run "keymesh cluster upgrade"'
+)
 
 type Result<R> = { readonly value: R } | undefined
 
@@ -43,8 +49,8 @@ interface Job<R> {
 }
 
 /**
- * The store keeps no old versions, so there is no single way to read one moment. Reading twice
- * disturbs nobody, but fails if a row changes in between. Each of the other ways has a limit:
+ * The store keeps no old versions, so there is no single way to read one moment. A check of the
+ * reads disturbs nobody, but fails if a row has changed. Each of the other ways has a limit:
  *
  * - A watch catches up with any writer, but only within one shard.
  * - A transaction locks its rows after a few conflicts, but must be small. Visitors get no locks.
@@ -77,7 +83,7 @@ class AtomicQuery<R> {
     const { source, query } = this.#job
     const { table, isRestricted } = source
     // Beyond this size, remembering the keys costs more than a snapshot.
-    let result = await this.#readTwice(isRestricted ? Infinity : SCANNED_KEYS_MAX)
+    let result = await this.#readAndCheck(isRestricted ? Infinity : SCANNED_KEYS_MAX)
     // A grant selects rows by their key, so a visitor's watch loads only the visitor's own rows.
     if (isRestricted && planWith(undefined, table.descriptor, query).score > 0)
       result ??= await this.#readByWatch()
@@ -85,9 +91,11 @@ class AtomicQuery<R> {
     while (result === undefined) {
       result =
         (await this.#readFromSnapshot()) ??
-        (await this.#readTwice(Infinity)) ??
+        (await this.#readAndCheck(Infinity)) ??
         (await this.#readByWatch())
       if (result !== undefined) break
+      const { context } = internalsOf(this.#store, 'openTables()')
+      if ((isRestricted || this.#isLate) && !mapWithLogReads(context)) throw errorOf(NEEDS_UPGRADE)
       if (this.#isLate) throw this.#contention(`no snapshot was possible: ${this.#snapshotProblem}`)
       await this.#store.runtime.sleep(RETRY_DELAY_MS)
     }
@@ -100,8 +108,8 @@ class AtomicQuery<R> {
     return { value: await this.#job.answer(this.#executor) }
   }
 
-  async #readTwice(keysMax: number): Promise<Result<R>> {
-    const reader = new VerifiedReads(this.#store, this.#job.options, keysMax)
+  async #readAndCheck(keysMax: number): Promise<Result<R>> {
+    const reader = new CheckedReads(this.#store, this.#job.options, keysMax)
     try {
       const result = await this.#answerFrom({ reader })
       return (await reader.areOfOneMoment()) ? result : undefined

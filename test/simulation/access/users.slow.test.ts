@@ -21,6 +21,7 @@ import type { NodeServer } from '../../../src/core/server/node.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import { IDENTITY_KEY, roleOf, tokenOf, USERS, userOf } from '../../support/server/users.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import { getMany } from '../../support/simulation/get-many.ts'
 import { routerContext } from '../harness/callers.ts'
 import { HTTP_TOKEN, SecuredCluster } from './secured-cluster.ts'
 
@@ -52,11 +53,13 @@ const partitions = partitionSetOf([1])
 /** A get of the key, and snapshots that have it at each position among keys of ada. */
 function readsOf(key: string): readonly CallOperation[] {
   const keysWith = (at: number) => ['ada/a', 'ada/b'].toSpliced(at, 0, key).map(utf8)
-  const snapshots = [0, 1, 2].map(keysWith).flatMap((keys): CallOperation[] => [
-    { kind: 'get-many', keys },
-    { ...LOG_READ, keys },
-    { ...LOG_READ, checks: keys.map((key) => ({ type: 'revision', key, revision: 0 })) }
-  ])
+  const snapshots = [0, 1, 2]
+    .map(keysWith)
+    .flatMap((keys): CallOperation[] => [
+      getMany(keys),
+      { ...LOG_READ, keys },
+      { ...LOG_READ, checks: keys.map((key) => ({ type: 'revision', key, revision: 0 })) }
+    ])
   return [get(key), ...snapshots]
 }
 

@@ -7,6 +7,7 @@ import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { createLocalContext } from '../../../src/core/runtime/local-client.ts'
 import { RecordingLogger } from '../../support/server/recording-logger.ts'
 import { awaitResult } from '../../support/simulation/cluster.ts'
+import { getMany } from '../../support/simulation/get-many.ts'
 import { routerContext } from '../harness/callers.ts'
 import { ReadFixture, serverOf } from '../harness/read-fixture.ts'
 
@@ -50,17 +51,17 @@ test('values that are too large for one reply are read separately', () => {
   const fixture = new ReadFixture(3)
   const keys = namesOf(4)
   for (const key of keys) fixture.put(key, 'x'.repeat(400_000))
-  expect(fixture.call({ kind: 'get-many', keys: keys.map(utf8) })).toMatchObject({ reads: [] })
+  expect(fixture.call(getMany(keys.map(utf8)))).toMatchObject({ reads: [] })
   expect(fixture.getMany(keys).map((value) => value?.length)).toEqual(keys.map(() => 400_000))
 })
 
 test('a leader reads no key of another log, which its round has not confirmed', () => {
   const fixture = new ReadFixture(3, { logs: 2 })
-  expect(fixture.call({ kind: 'get-many', keys: KEYS.map(utf8) })).toMatchObject({ reads: [] })
+  expect(fixture.call(getMany(KEYS.map(utf8)))).toMatchObject({ reads: [] })
 })
 
 test('a request with an empty key is refused', () => {
-  const outcome = new ReadFixture(1).call({ kind: 'get-many', keys: ['k', ''].map(utf8) })
+  const outcome = new ReadFixture(1).call(getMany(['k', ''].map(utf8)))
   expect(outcome).toMatchObject({ failure: { code: 'invalid_argument' } })
 })
 
@@ -102,7 +103,7 @@ test.each([
 ])('gets overtake snapshots of $name', ({ count, bytes }) => {
   const fixture = new ReadFixture(3)
   fixture.put('k1', 'x'.repeat(bytes))
-  const snapshots = Array(7).fill({ kind: 'get-many', keys: namesOf(count).map(utf8) })
+  const snapshots = Array(7).fill(getMany(namesOf(count).map(utf8)))
   const get = { kind: 'get', key: utf8('warm'), consistency: 'strong' }
   expect(runBurst(fixture, [...snapshots, get, ...snapshots]).indexOf('get')).toBeLessThan(4)
 })
@@ -119,7 +120,7 @@ const scan = {
 const LOG_READ = { kind: 'log-read', group: 1, keys: [], scans: [], checks: [] } as const
 
 test.for<CallOperation>([
-  { kind: 'get-many', keys: SHORT_KEYS },
+  getMany(SHORT_KEYS),
   { ...LOG_READ, keys: SHORT_KEYS },
   { ...LOG_READ, keys: SHORT_KEYS, scans: [{ partitions: partitionSetOf([1]), share: 1, scan }] },
   { ...LOG_READ, checks: SHORT_KEYS.map((key) => ({ type: 'revision', key, revision: 0 })) }

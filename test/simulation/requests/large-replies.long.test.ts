@@ -62,7 +62,7 @@ function readMany(router: RequestRouter, operation = get('large'), timeoutMs = 6
     router.call(operation, { timeoutMs }, (outcome) => {
       if (!outcome.ok) results.push(outcome.failure.code)
       else if (outcome.kind === 'get') results.push(outcome.record?.value.length)
-      else if (outcome.kind === 'get-many') results.push(outcome.reads[0]?.record?.value.length)
+      else if (outcome.kind === 'log-read') results.push(outcome.reads[0]?.record?.value.length)
     })
   }
   return results
@@ -105,7 +105,8 @@ test.each([
 test('a client gets all its snapshots', () => {
   const fixture = setUp('snapshots')
   const keys = ['large', 'small'].map(utf8)
-  expectAllValues(fixture, readMany(fixture.client.router, { kind: 'get-many', keys }))
+  const read = { kind: 'log-read', group: 1, keys, scans: [], checks: [] } as const
+  expectAllValues(fixture, readMany(fixture.client.router, read))
 })
 
 test('a client gets all the replies that a node relays', () => {

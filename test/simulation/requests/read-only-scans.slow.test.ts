@@ -1,7 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { utf8Text } from '../../../src/base/protocol/bytes.ts'
 import { isRangeCheck } from '../../../src/base/protocol/commit/transaction.ts'
-import { decodeMergedScan, encodeMergedScan } from '../../../src/base/protocol/reads/merged-scan.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
 import { internalsOf } from '../../../src/client/calls/internals.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
@@ -250,13 +249,6 @@ test('a transaction that only reads has the limits of a commit', async () => {
     )
     await expect(read).rejects.toMatchObject({ code: 'too_large' })
   })
-})
-
-test('the request of a second scan survives its encoding', () => {
-  const span = { start: Uint8Array.of(1), end: undefined, reverse: false, keysOnly: true }
-  const scan = { ...span, entriesMax: 1, bytesMax: 1, asksForCreation: true }
-  const merged = { scan, groups: [{ group: 1, applied: 0 }], share: 1 }
-  expect(decodeMergedScan(encodeMergedScan(merged))).toEqual(merged)
 })
 
 test.each([1, 3])('with %i logs and faults, readers find each moving key once', async (logs) => {

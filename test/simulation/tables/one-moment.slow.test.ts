@@ -206,6 +206,22 @@ test('a visitor whose rows in several shards keep changing is told so', () =>
     await writer.checkQueries(own, 1)
   }))
 
+test('before the upgrade, a visitor reads a few rows of several shards, and is told about more', () =>
+  runShop(
+    'version 7',
+    async ({ backend, openPage }) => {
+      const { db } = await fill(backend, SPREAD, 1_100)
+      const page = await openPage(async () => ({ subject: 'a', read: await db.cards.grant(TEAM) }))
+      const { cards } = await openTables(page.kv, { cards: SPREAD })
+      const query = { where: TEAM, orderBy: 'rank' } as const
+      expect((await cards.find({ ...query, limit: 50 })).rows).toHaveLength(50)
+      await expect(cards.find(query)).rejects.toThrow('run "keymesh cluster upgrade"')
+      expect((await db.cards.find(query)).rows).toHaveLength(1_100)
+    },
+    3,
+    { version: 7 }
+  ))
+
 test('the first result of a live query has the rows that move within its index', () =>
   simulate({ seed: 1, partitions: 8, clients: 2 }, async ({ clients: [kv, other] }) => {
     const { db } = await fill(kv, SPREAD, 20)

@@ -182,7 +182,10 @@ export class ContentionWorkload implements Workload {
         const [read] = reads.values()
         name = KEYS[(read?.record?.revision ?? 0) % KEYS.length] as string
         const add = { type: 'increment', key: utf8(name), by: 1 } as const
-        const outcome = yield* loop.transact({ checks: revisionChecks(keys, reads), writes: [add] })
+        const outcome = yield* loop.transact({
+          checks: revisionChecks(reads.values()),
+          writes: [add]
+        })
         if (!outcome.ok) return { failed: outcome.failure }
         const { decision } = outcome
         if (decision.type === 'committed')

@@ -1,9 +1,8 @@
-import { Malformed } from '../bytes.ts'
 import { bytes, checked, layout, list } from '../encoding/layout.ts'
 import type { GroupId } from '../ids.ts'
 import { KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../limits.ts'
 
-/** The limits of one `get-many` request, which a leader serves without a pause. */
+/** The limits of one `log-read`, or of the `get-many` of 0.6.0. A node serves it without a pause. */
 export const MANY_KEY_BYTES_MAX = 128 * 1024
 export const MANY_READ_BYTES_MAX = 1024 * 1024
 
@@ -41,11 +40,3 @@ export const ENCODED_READ = layout<EncodedRead>({
 
 /** The list is empty if the leader could not read all keys at once. */
 export const encodeReads = list(TRANSACTION_OPERATIONS_MAX, ENCODED_READ).encode
-
-/** Throws Malformed. `count` is the number of keys in the request. */
-export function decodeReads(body: Uint8Array, count: number): readonly EncodedRead[] {
-  const reads = list(count, ENCODED_READ).decode(body)
-  if (reads.length > 0 && reads.length < count)
-    throw new Malformed(`the reply has ${reads.length} records for ${count} keys`)
-  return reads
-}

@@ -10,7 +10,7 @@ import { BATCH_PAGES_MAX, WAIT_MS } from './scan-batch.ts'
 /** These take the place of the number of groups, which is never 0 or above BATCH_PAGES_MAX. */
 const HAS_FOLDERS = 0
 const IS_ORDERED = 255
-/** Like IS_ORDERED, for a scan with `asksForCreation`. */
+/** Clients of 0.6.0 send this instead, for a scan with `asksForCreation`. */
 const FOR_CREATION = 254
 const NOT_SERVED = 0
 const SERVED = 1
@@ -76,7 +76,7 @@ export interface MergedPage<Entry = GroupEntry> {
 /** Layout: 255 or 254 · [0 · FOLDERS] · REQUEST_BODY. */
 export function encodeMergedScan(request: MergedScanRequest): Uint8Array {
   const writer = new ByteWriter(REQUEST_BODY.size(request))
-  writer.u8(request.scan.asksForCreation ? FOR_CREATION : IS_ORDERED)
+  writer.u8(IS_ORDERED)
   if (request.folders !== undefined) FOLDERS.write(writer.u8(HAS_FOLDERS), request.folders)
   REQUEST_BODY.write(writer, request)
   return writer.finish()

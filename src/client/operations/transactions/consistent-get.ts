@@ -13,7 +13,6 @@ import { TransactionRetries } from './transaction-retries.ts'
 import {
   distinct,
   nameOfKey,
-  type ReadKey,
   type ReadSet,
   revisionChecks,
   sharedModes
@@ -120,7 +119,7 @@ function* readUnderLocks(loop: TransactionRetries, keys: readonly Uint8Array[]):
     if (!checked.ok) return checked
     if (checked.verdict === 'current') return asValid(reads)
     probe('operations: a transaction validates a snapshot')
-    const outcome = yield* loop.transact({ checks: revisionChecks(keys, reads), writes: [] })
+    const outcome = yield* loop.transact({ checks: revisionChecks(reads.values()), writes: [] })
     if (!outcome.ok) return { ok: false, failure: asReadFailure(outcome.failure) }
     const { decision, groups, id } = outcome
     if (decision.type === 'committed')
@@ -134,9 +133,6 @@ const readStrongly = (loop: TransactionRetries, keys: readonly Uint8Array[]) =>
   readAll(loop, { keys, consistency: 'strong' })
 
 const asValid = (reads: ReadSet) => ({ ok: true, reads, groups: groupsOf(reads) }) as const
-
-export const toReadSet = (keysRead: readonly ReadKey[]): ReadSet =>
-  new Map(keysRead.map((read) => [nameOfKey(read.key), read]))
 
 /** The highest applied index of each group, sorted by group. */
 export function groupsOf(

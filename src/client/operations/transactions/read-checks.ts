@@ -109,7 +109,7 @@ function* readAgain(loop: TransactionRetries, first: ReadSet): Judged {
  * Whether no key changed between two rounds of reads. Revisions never repeat, so comparing them
  * suffices for existing keys. A missing key must have been absent since the first round.
  */
-export function isUnchanged(first: ReadSet, second: ReadSet): boolean {
+function isUnchanged(first: ReadSet, second: ReadSet): boolean {
   for (const [name, { record, applied }] of first) {
     const { absentSince = Number.POSITIVE_INFINITY } = second.get(name) ?? {}
     if (record === undefined && absentSince > applied) return false

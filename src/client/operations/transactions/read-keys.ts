@@ -3,7 +3,6 @@ import { logsOfGroups } from '../../../base/protocol/cluster/log-placement.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { LOG_READS_SINCE } from '../../../base/protocol/commit/log-read.ts'
 import { type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
-import type { LogId } from '../../../base/protocol/ids.ts'
 import { TRANSACTION_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import type { Consistency } from '../../../base/protocol/links/request.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
@@ -32,9 +31,6 @@ interface Alone {
 export const mapWithLogReads = ({ map }: ReadContext): ClusterMap | undefined =>
   map !== undefined && map.clusterVersion >= LOG_READS_SINCE ? map : undefined
 
-export const logOfKey = (map: ClusterMap, key: Uint8Array): LogId | undefined =>
-  logsOfGroups(map)[groupOf(key, map.settings.partitions)]
-
 /** Strong reads take one request for each log. The first failure cancels the remaining reads. */
 export function* readAll(
   loop: TransactionRetries,
@@ -62,7 +58,8 @@ class KeyReader {
   }
 
   readByLog(map: ClusterMap, keys: readonly Uint8Array[]): Coroutine<Failure | undefined> {
-    const byLog = Map.groupBy(keys, (key) => logOfKey(map, key))
+    const logs = logsOfGroups(map)
+    const byLog = Map.groupBy(keys, (key) => logs[groupOf(key, map.settings.partitions)])
     const requests = [...byLog.values()].flatMap((own) => inRequests(own, ({ length }) => length))
     const read = (own: readonly Uint8Array[]) => this.#readInLog(map, own)
     return inParallel(requests, REQUESTS_IN_FLIGHT_MAX, read, (failed) => failed)

@@ -189,11 +189,12 @@ export function holds(check: KeyCondition, record: ReadRecord | undefined): bool
   return check.isSameValue?.(record, check.value) === true
 }
 
-export function revisionChecks(keys: readonly Uint8Array[], reads: ReadSet): readonly KeyCheck[] {
-  return distinct(keys).map((key) => {
-    const revision = reads.get(nameOfKey(key))?.record?.revision ?? 0
-    return { type: 'revision', key, revision }
-  })
+export function revisionChecks(reads: Iterable<ReadKey>): readonly KeyCheck[] {
+  return Array.from(reads, ({ key, record }) => ({
+    type: 'revision',
+    key,
+    revision: record?.revision ?? 0
+  }))
 }
 
 export function checkRequestSize(request: TransactionRequest, otherBytes = 0): Failure | undefined {

@@ -49,6 +49,7 @@ import {
   holds,
   keyModesOf,
   nameOfKey,
+  type ReadKey,
   type ReadSet,
   readsOf,
   resultsOfSteps,
@@ -239,7 +240,8 @@ class TransactionRunner {
     }
     const { steps, reads } = branch
     const keys = distinct([...keysOf(this.#request.if), ...readsOf(steps)])
-    const ending = yield* this.#commit(branch, [...held, ...revisionChecks(keys, reads)])
+    const used = keys.map((key) => reads.get(nameOfKey(key)) as ReadKey)
+    const ending = yield* this.#commit(branch, [...held, ...revisionChecks(used)])
     if ('ok' in ending || rejectionOf(ending.why) === undefined || keys.length === 0) return ending
     // An abort gives the reason of only one group. A rejected write is the outcome only if the
     // reads that chose its branch were still current, and those may be in other groups.

@@ -8,7 +8,6 @@ import {
 import { HISTORY_RANGE } from '../../../base/protocol/history/range.ts'
 import { SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import { JOB_IDS, JOB_REQUEST } from '../../../base/protocol/queue/jobs.ts'
-import { KEYS } from '../../../base/protocol/reads/get-many.ts'
 import { encodeMergedScan } from '../../../base/protocol/reads/merged-scan.ts'
 import { SCAN_REQUEST } from '../../../base/protocol/reads/scan.ts'
 import { decodeWatchResponse, POSITION } from '../../../base/protocol/reads/watch.ts'
@@ -18,7 +17,6 @@ import { costOfCall } from './cost.ts'
 import { INTERNAL_CALLS } from './internal-calls.ts'
 import {
   readGet,
-  readGetMany,
   readLock,
   readLogReply,
   readMergedScan,
@@ -36,12 +34,6 @@ const FOLLOWER_GET_HEDGE_MS = 200
 export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   ...INTERNAL_CALLS,
   get: { ...read('get', FOLLOWER_GET_HEDGE_MS), encode: ({ key }) => key, decode: readGet },
-  'get-many': {
-    ...read('get-many'),
-    target: ({ keys }) => keys[0] ?? SYSTEM_GROUP,
-    encode: ({ keys }) => KEYS.encode(keys),
-    decode: readGetMany
-  },
   'log-read': {
     ...read('log-read'),
     encode: LOG_READ.encode,

@@ -16,7 +16,7 @@ import type { TransactionRef } from '../../../base/protocol/commit/transaction.t
 import { failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { Reply } from '../../../base/protocol/links/request.ts'
-import { decodeReads, type EncodedRead } from '../../../base/protocol/reads/get-many.ts'
+import type { EncodedRead } from '../../../base/protocol/reads/get-many.ts'
 import { decodeMergedReply } from '../../../base/protocol/reads/merged-scan.ts'
 import {
   decodeRead,
@@ -113,16 +113,6 @@ export function readGet(
     stalenessMs,
     absentSince
   }
-}
-
-export function readGetMany(
-  { applied, body }: Reply,
-  { group }: GroupRoute,
-  { operation }: Call
-): CallOutcome<'get-many'> {
-  const { keys } = operation as CallOf<'get-many'>
-  const reads = decodeReads(body, keys.length).map(decodeKeyRead)
-  return { ok: true, kind: 'get-many', group, applied, reads }
 }
 
 const decodeKeyRead = ({ group, applied, read }: EncodedRead) => ({

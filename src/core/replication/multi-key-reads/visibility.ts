@@ -1,7 +1,8 @@
+import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { ANY_HOLDER } from '../../../base/protocol/commit/pessimistic-lock.ts'
 import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import type { Consistency } from '../../../base/protocol/links/request.ts'
-import type { ScanEntry, ScanRequest } from '../../../base/protocol/reads/scan.ts'
+import { keyAfter, type ScanEntry, type ScanRequest } from '../../../base/protocol/reads/scan.ts'
 import { FlushedKeys } from '../../state/redis/databases.ts'
 import { isAtFollower } from '../follower-reads.ts'
 import { type ExpiryHold, heldExpiryOf } from '../partition/expiry-holds.ts'
@@ -98,5 +99,7 @@ export function markOf(lease: number | undefined, { marksLeases }: ScanRequest):
 
 /** The index for the reply to a page that was read at `applied`. */
 export function replyIndexOf({ state }: Replica, request: ScanRequest, applied: number): number {
-  return request.asksForCreation ? state.lastCreationIn(request) : applied
+  const { asksForCreation, start, end } = request
+  const isOneKey = asksForCreation && end !== undefined && equalBytes(end, keyAfter(start))
+  return isOneKey ? state.absentSince(start) : applied
 }

@@ -1,17 +1,12 @@
-import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import type { Index } from '../../raft/types.ts'
-import { keyText } from '../rows/row-keys.ts'
 
 const BUCKETS = 1_024
 const TRACKED_MAX = 16_384
-const RECENT_BYTES_MAX = 16 * 1024
-/** The memory of a recent creation, without its key. */
-const CREATION_BYTES = 64
 
 /**
  * Keeps an upper bound on the log index at which each key was last created. An absent key has no
- * revision, so only this bound can show that it stayed absent. The bounds are only in memory, and
- * may differ between replicas.
+ * revision, so only this bound shows a Redis `WATCH` that the key has stayed absent, however long ago
+ * the watch began. The bounds are only in memory, and may differ between replicas.
  */
 export class KeyCreations {
   /** All keys of a bucket share one bound. */
@@ -21,13 +16,8 @@ export class KeyCreations {
    * key comes first.
    */
   readonly #byHash = new Map<number, Index>()
-  /** All creations after `#forgottenUpTo`, the oldest first. They are kept from the first query on. */
-  #recent: { readonly text: string; readonly index: Index }[] | undefined
-  #recentBytes = 0
-  #forgottenUpTo: Index
 
   constructor(appliedIndex: Index) {
-    this.#forgottenUpTo = appliedIndex
     this.#byBucket = new Float64Array(BUCKETS).fill(appliedIndex)
   }
 
@@ -35,28 +25,6 @@ export class KeyCreations {
     const hash = hashOf(key)
     this.#byBucket[hash % BUCKETS] = index
     if (this.#byHash.has(hash)) this.#byHash.set(hash, index)
-    if (this.#recent === undefined) {
-      this.#forgottenUpTo = index
-      return
-    }
-    this.#recent.push({ text: keyText(key), index })
-    this.#recentBytes += key.length + CREATION_BYTES
-    while (this.#recentBytes > RECENT_BYTES_MAX) {
-      const oldest = this.#recent.shift() as { text: string; index: Index }
-      this.#recentBytes -= oldest.text.length + CREATION_BYTES
-      this.#forgottenUpTo = oldest.index
-    }
-  }
-
-  /** The bound for all keys of a span. */
-  boundIn({ start, end }: KeySpan): Index {
-    const [from, to] = [keyText(start), end && keyText(end)]
-    if (to === `${from}\0`) return this.boundOf(start)
-    this.#recent ??= []
-    const last = this.#recent.findLast(
-      ({ text }) => text >= from && (to === undefined || text < to)
-    )
-    return last?.index ?? this.#forgottenUpTo
   }
 
   boundOf(key: Uint8Array): Index {

@@ -1,13 +1,10 @@
 import { expect, test } from 'vitest'
-import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import {
-  type DigestRange,
-  rangeDigest
-} from '../../../../../src/base/protocol/commit/range-check.ts'
-import type { ScanEntry } from '../../../../../src/base/protocol/reads/scan.ts'
-import { verifyRanges } from '../../../../../src/client/operations/transactions/range-verification.ts'
-import { groupOf } from '../../../../../src/client/routing/calls/transaction-plan.ts'
-import type { CallOperation, CallOutcome } from '../../../../../src/client/routing/calls/types.ts'
+import { utf8 } from '../../../../src/base/protocol/bytes.ts'
+import { type DigestRange, rangeDigest } from '../../../../src/base/protocol/commit/range-check.ts'
+import type { ScanEntry } from '../../../../src/base/protocol/reads/scan.ts'
+import { groupOf } from '../../../../src/client/routing/calls/transaction-plan.ts'
+import type { CallOperation, CallOutcome } from '../../../../src/client/routing/calls/types.ts'
+import { verifyRanges } from '../../../../src/core/two-phase-commit/range-verification.ts'
 
 // Goal: a new key in a scanned range is found, however little of the range a merged page covers.
 

@@ -1,35 +1,35 @@
-import { type Coroutine, inParallel, spawn } from '../../../base/platform/coroutine.ts'
-import { equalBytes } from '../../../base/protocol/bytes.ts'
-import type { AbortReason } from '../../../base/protocol/commands/result.ts'
+import { type Coroutine, inParallel, spawn } from '../../base/platform/coroutine.ts'
+import { equalBytes } from '../../base/protocol/bytes.ts'
+import type { AbortReason } from '../../base/protocol/commands/result.ts'
+import { ANY_HOLDER } from '../../base/protocol/commit/pessimistic-lock.ts'
 import {
   type DigestRange,
   type KeyRevision,
   rangeDigest
-} from '../../../base/protocol/commit/range-check.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
-import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../../base/protocol/limits.ts'
-import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
-import type { CallOutcome, MergedSet, RequestOptions } from '../../routing/calls/types.ts'
-import { pagesOfGroups } from '../../routing/merged-scans.ts'
-import type { RequestRouter } from '../../routing/request-router.ts'
-import type { BaseContext } from '../base-context.ts'
-import { request } from '../requests.ts'
-import { entriesFor, MERGED_LIMIT_MAX, PAGES_IN_FLIGHT_MAX } from '../scans/scan.ts'
-import { nameOfKey } from './transaction-steps.ts'
+} from '../../base/protocol/commit/range-check.ts'
+import type { GroupId } from '../../base/protocol/ids.ts'
+import { SCAN_BYTES_MAX, SCAN_ENTRIES_MAX } from '../../base/protocol/limits.ts'
+import type { KeySpan } from '../../base/protocol/reads/scan.ts'
+import type { BaseContext } from '../../client/operations/base-context.ts'
+import { request } from '../../client/operations/requests.ts'
+import {
+  entriesFor,
+  MERGED_LIMIT_MAX,
+  PAGES_IN_FLIGHT_MAX
+} from '../../client/operations/scans/scan.ts'
+import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
+import type { CallOutcome, MergedSet, RequestOptions } from '../../client/routing/calls/types.ts'
+import { pagesOfGroups } from '../../client/routing/merged-scans.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
 
 /** Returns a reason unless the ranges are unchanged. */
 type Verdict = Coroutine<AbortReason | undefined>
 
-/** `readAt` is an applied index at or before which the scan of the group began. */
-export type ScannedRange = DigestRange & { readonly readAt?: number | undefined }
-
 interface Verification extends Pick<BaseContext, 'call' | 'clock'> {
   /** On the monotonic clock. */
   readonly deadline: number
-  /** See `Request.holder`. */
-  readonly holder?: number | undefined
   /** Lets one request verify a short range in many groups. */
-  readonly mergeableGroups?: RequestRouter['mergeableGroups'] | undefined
+  readonly mergeableGroups: RequestRouter['mergeableGroups']
 }
 
 /** The checks of one span whose groups a node can read together. */
@@ -41,6 +41,8 @@ interface MergedChecks {
 
 type Task = DigestRange | MergedChecks
 
+/** Without a holder, a scan would wait for the transaction itself at a key whose TTL has ended. */
+const READ = { consistency: 'strong', holder: ANY_HOLDER } as const
 const KEYS_ONLY = { reverse: false, keysOnly: true, bytesMax: SCAN_BYTES_MAX } as const
 
 /**
@@ -64,11 +66,11 @@ export function verifyRanges(
 function tasksOf({ mergeableGroups }: Verification, checks: readonly DigestRange[]): Task[] {
   const alone = new Set(checks)
   const merged: MergedChecks[] = []
-  for (const ofSpan of Map.groupBy(checks, nameOfSpan).values()) {
+  const mergeable = checks.filter(({ noCreationAfter }) => noCreationAfter === undefined)
+  for (const ofSpan of Map.groupBy(mergeable, nameOfSpan).values()) {
     const byGroup = new Map(ofSpan.map((check) => [check.group, check]))
     const { start, end } = ofSpan[0] as DigestRange
-    for (const set of mergeableGroups?.({ groups: [...byGroup.keys()], consistency: 'strong' }) ??
-      []) {
+    for (const set of mergeableGroups({ groups: [...byGroup.keys()], consistency: 'strong' })) {
       const own = set.groups.map(({ group }) => byGroup.get(group) as DigestRange)
       const count = own.reduce((sum, check) => sum + check.count, 0)
       if (count >= MERGED_LIMIT_MAX) continue
@@ -88,21 +90,16 @@ function* verifyMerged(
   { set, span, checks }: MergedChecks,
   defer: (check: DigestRange) => void
 ): Verdict {
-  const asksForCreation = [...checks.values()].some(
-    ({ noCreationAfter }) => noCreationAfter !== undefined
-  )
-  const scan = { ...span, ...KEYS_ONLY, asksForCreation, entriesMax: MERGED_LIMIT_MAX }
+  const scan = { ...span, ...KEYS_ONLY, entriesMax: MERGED_LIMIT_MAX }
   const share = entriesFor(MERGED_LIMIT_MAX, set.groups.length)
-  const read = { consistency: 'strong', holder: verification.holder } as const
-  const operation = { kind: 'merged-scan', ...set, scan, share, ...read } as const
+  const operation = { kind: 'merged-scan', ...set, scan, share, ...READ } as const
   const outcome = yield* request(verification, operation, optionsOf(verification))
   if (!outcome.ok) return reasonOf(outcome)
   for (const group of outcome.unserved) defer(checks.get(group) as DigestRange)
-  for (const { group, page, applied } of pagesOfGroups(outcome)) {
+  for (const { group, page } of pagesOfGroups(outcome)) {
     const check = checks.get(group) as DigestRange
     if (page.next !== undefined) defer(check)
     else if (!matches(check, page.entries)) return 'moved'
-    else if (applied > (check.noCreationAfter ?? Infinity)) return 'ended'
   }
   return undefined
 }
@@ -118,7 +115,7 @@ const matches = ({ count, digest }: DigestRange, found: readonly KeyRevision[]):
   found.length === count && equalBytes(rangeDigest(found), digest)
 
 function* verifyRange(verification: Verification, check: DigestRange): Verdict {
-  const { clock, deadline, holder } = verification
+  const { clock, deadline } = verification
   const { group, end, count, noCreationAfter } = check
   const asksForCreation = noCreationAfter !== undefined
   const found: KeyRevision[] = []
@@ -126,7 +123,7 @@ function* verifyRange(verification: Verification, check: DigestRange): Verdict {
   for (let start = check.start, pageSize = count + 1; ; pageSize *= 8) {
     const entriesMax = Math.min(SCAN_ENTRIES_MAX, pageSize)
     const scan = { start, end, ...KEYS_ONLY, asksForCreation, entriesMax }
-    const operation = { kind: 'scan', group, scan, consistency: 'strong', holder } as const
+    const operation = { kind: 'scan', group, scan, ...READ } as const
     const outcome = yield* request(verification, operation, optionsOf(verification))
     if (!outcome.ok) return reasonOf(outcome)
     const { entries, next } = outcome.page
