@@ -4,13 +4,14 @@ import type { Logger } from '../base/platform/logger.ts'
 import { utf8 } from '../base/protocol/bytes.ts'
 import { withoutUserData } from '../base/protocol/keys/redaction.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
+import { MARKER } from '../client/keys/claim-prefix.ts'
 import type { Backend } from '../interfaces/backend/backend.ts'
-import { CLAIM_KEY, PREFIX_DEFAULT } from '../layers/files/layout.ts'
+import { PREFIX_DEFAULT } from '../layers/files/layout.ts'
 
 const COLLECT_INTERVAL_MS = 300_000
 const READ_MARKER = {
   kind: 'get',
-  key: utf8(PREFIX_DEFAULT + CLAIM_KEY),
+  key: utf8(PREFIX_DEFAULT + MARKER),
   consistency: 'strong'
 } as const
 

@@ -16,7 +16,7 @@ import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { BackupContext } from '../../client/operations/moments/cut.ts'
 import { ScanStream } from '../../client/operations/scans/scan.ts'
 import type { BackupHeader } from '../backup-files/file-format.ts'
-import { call, clocksOf, FIRST_GROUP } from '../moments/cluster.ts'
+import { clocksOf, FIRST_GROUP, mutate } from '../moments/cluster.ts'
 import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import { isRestored } from '../moments/record-kinds.ts'
 import { batchesOf, deletionsOf, WHOLE_SCAN } from '../moments/scan-batches.ts'
@@ -28,7 +28,7 @@ export interface RestoreTarget {
   readonly prefix: Uint8Array
   /** The timeout of each request. */
   readonly timeoutMs: number
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
 }
 
 /** Records are collected up to this size, so that each partition receives many per command. */
@@ -159,9 +159,8 @@ export class Restorer {
     else if (deletes > 0) this.#deletesMax = Math.max(DELETES_MIN, deletes / 2)
   }
 
-  async #mutate(group: GroupId, operation: BackupOperation): Promise<KeyResult> {
-    const cluster = { ...this.#target, context: this.#context }
-    return (await call<'mutate'>(cluster, { kind: 'mutate', group, operation })).result
+  #mutate(group: GroupId, operation: BackupOperation): Promise<KeyResult> {
+    return mutate({ ...this.#target, context: this.#context }, { group, operation })
   }
 }
 

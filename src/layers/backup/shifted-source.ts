@@ -3,7 +3,7 @@ import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { clockOffsetOf } from '../../base/protocol/history/dates.ts'
 import type { BackupHeader } from '../backup-files/file-format.ts'
 import type { RestoreSource } from '../loading/restore-source.ts'
-import { shiftedContent } from '../moments/contents.ts'
+import { type ShiftHead, shiftedContent } from '../moments/contents.ts'
 import { mapBatches } from '../moments/merge.ts'
 
 /**
@@ -13,7 +13,7 @@ import { mapBatches } from '../moments/merge.ts'
 export function inClusterTimeOf(
   target: ClusterMap,
   { source, header }: { readonly source: RestoreSource; readonly header: BackupHeader },
-  shiftHead: (head: Uint8Array, byMs: number) => Uint8Array
+  shiftHead: ShiftHead
 ): RestoreSource {
   const byMs = (header.clockOffsetMs ?? 0) - clockOffsetOf(target)
   // Its own cluster time is exact, even if the clocks were wrong when the backup was made.

@@ -1,6 +1,6 @@
 import { concatBytes, equalBytes } from '../../base/protocol/bytes.ts'
 import { keyAfter } from '../../base/protocol/reads/scan.ts'
-import { hasCode } from '../../client/calls/promises.ts'
+import { ignoring } from '../../client/calls/rejections.ts'
 import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import type { Endpoint } from './endpoint.ts'
 import { bytesOf, piecesOf, type Update } from './updates.ts'
@@ -46,12 +46,9 @@ async function* lookUp(wanted: Batches<Pair>, target: Endpoint): Batches<Pair> {
   for await (const batch of wanted) {
     for (const piece of piecesOf(batch)) {
       const keys = piece.map(({ key }) => concatBytes([target.prefix, key]))
-      const records = await target.read(keys, bytesOf(piece)).catch((error) => {
-        // The target's values are much larger than the source's, so the piece is written anyway.
-        if (hasCode(error, 'too_large')) return []
-        throw error
-      })
-      yield piece.map((update, i) => ({ ...update, stored: records[i] }))
+      // If the target's values are much larger than the source's, the piece is written anyway.
+      const records = await target.read(keys, bytesOf(piece)).catch(ignoring('too_large'))
+      yield piece.map((update, i) => ({ ...update, stored: records?.[i] }))
     }
   }
 }

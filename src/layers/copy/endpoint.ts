@@ -1,4 +1,5 @@
 import { isSealedEpoch } from '../../base/protocol/backup/seal.ts'
+import { NO_BYTES } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import {
   type Code,
@@ -30,7 +31,6 @@ import { batchesOf, WHOLE_SCAN } from '../moments/scan-batches.ts'
 /** Timeouts allow for a link of 64 kbit/s. With shorter ones, a step would be repeated for ever. */
 const BYTES_PER_MS_MIN = 8
 const SCAN_ROUND_BYTES = 1024 * 1024
-const NO_BYTES: Uint8Array = new Uint8Array(0)
 const IS_STANDBY = failure(
   'unavailable',
   'the cluster is a standby; the copy continues once it is promoted'

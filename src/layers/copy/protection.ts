@@ -5,7 +5,7 @@ import {
 } from '../../base/protocol/backup/copy-target.ts'
 import { failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import { call, FIRST_GROUP, inAllGroups } from '../moments/cluster.ts'
+import { FIRST_GROUP, inAllGroups, mutate } from '../moments/cluster.ts'
 import type { Endpoint } from './endpoint.ts'
 
 // The nodes refuse others' writes to a target that their partitions list (copy-target.ts).
@@ -28,9 +28,7 @@ export async function release(target: Endpoint): Promise<boolean> {
     ? await inAllGroups(target, (group) => send(target, group, 'end', false))
     : []
   const operation = { type: 'delete', key: cursorKeyOf(target.prefix) } as const
-  const { result } = await call<'mutate'>(target, { kind: 'mutate', operation }).catch(
-    target.rethrow
-  )
+  const result = await mutate(target, { operation }).catch(target.rethrow)
   return result.type === 'deleted' || ended.includes(true)
 }
 
@@ -41,9 +39,7 @@ async function send(
   keep: boolean
 ): Promise<boolean> {
   const operation = { type: 'copy-target', step, target: { prefix: target.prefix, keep } } as const
-  const { result } = await call<'mutate'>(target, { kind: 'mutate', group, operation }).catch(
-    target.rethrow
-  )
+  const result = await mutate(target, { group, operation }).catch(target.rethrow)
   if (result.type === 'refused') throw target.errorOf(failure('invalid_argument', result.reason))
   return result.type === 'done'
 }

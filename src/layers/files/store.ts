@@ -1,10 +1,11 @@
-import { ConflictError, errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
+import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
 import { hex } from '../../base/protocol/ids.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
+import { isApplied } from '../../client/calls/rejections.ts'
 import { bytes, json } from '../../client/codecs/codecs.ts'
-import { claimPrefix, isClaimed } from '../../client/keys/claim-prefix.ts'
-import { CLAIM_KEY, type FileRecord, fileKey, isExtentList, LAYOUT } from './layout.ts'
+import { claimPrefix, isClaimed, MARKER } from '../../client/keys/claim-prefix.ts'
+import { type FileRecord, fileKey, isExtentList, LAYOUT } from './layout.ts'
 
 /** Long enough to outlast a leader election, because one failed request aborts a whole transfer. */
 export const REQUEST_TIMEOUT_MS = 30_000
@@ -72,7 +73,7 @@ export class Store {
    * deleted all keys, including the claim.
    */
   async claim(): Promise<void> {
-    if (this.state.isClaimed && (await this.records.has(CLAIM_KEY, this.strong))) return
+    if (this.state.isClaimed && (await this.records.has(MARKER, this.strong))) return
     await claimPrefix(this.#root, this.state.prefix, LAYOUT, this.call)
     this.state.isClaimed = true
   }
@@ -95,14 +96,8 @@ export class Store {
   }
 
   /** Resolves with false if the key has changed. */
-  async deleteIfUnchanged(key: string, ifRevision: number): Promise<boolean> {
-    try {
-      await this.records.delete(key, { ...this.call, ifRevision })
-      return true
-    } catch (error) {
-      if (!(error instanceof ConflictError)) throw error
-      return false
-    }
+  deleteIfUnchanged(key: string, ifRevision: number): Promise<boolean> {
+    return isApplied(this.records.delete(key, { ...this.call, ifRevision }))
   }
 
   newId(): string {

@@ -1,4 +1,5 @@
 import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster/map.ts'
+import type { KeyResult } from '../../base/protocol/commands/result.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { clockOffsetOf } from '../../base/protocol/history/dates.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
@@ -12,6 +13,7 @@ import type { CallContext } from '../../client/operations/call-context.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { CutOptions } from '../../client/operations/moments/cut.ts'
 import { fetchRange, findMoment } from '../../client/operations/moments/history-range.ts'
+import type { At } from '../../client/operations/moments/moment-cursor.ts'
 import type { CallKind, CallOf, RequestOptions } from '../../client/routing/calls/types.ts'
 import type { Batches } from './merge.ts'
 
@@ -71,6 +73,18 @@ export function call<Kind extends CallKind>(
   return runCall<Kind>(context, operation, { timeoutMs, queues: true, ...options }, signal)
 }
 
+export async function mutate(
+  cluster: Caller,
+  mutation: Omit<CallOf<'mutate'>, 'kind'>,
+  options?: Partial<RequestOptions>
+): Promise<KeyResult> {
+  return (await call<'mutate'>(cluster, { kind: 'mutate', ...mutation }, options)).result
+}
+
+export async function readRecord(cluster: Caller, key: Uint8Array) {
+  return (await call<'get'>(cluster, { kind: 'get', key, consistency: 'strong' })).record
+}
+
 export const inAllGroups = <T>(
   cluster: Cluster,
   run: (group: GroupId) => Promise<T>
@@ -87,12 +101,13 @@ export async function clocksOf(cluster: Caller): Promise<Record<'time' | 'date',
   return { time, date: time + unrecordedOffsetMs }
 }
 
-/** A moment with all acknowledged writes of the groups. The history must have it. */
-export async function presentOf(cluster: Cluster, groups?: readonly GroupId[]): Promise<Stamp> {
-  const { context, timeoutMs, signal } = cluster
-  const query = { map: mapOf(cluster), timeoutMs, ...(groups && { groups }) }
-  return (await runOperation(findMoment(context, query), signal)).stamp
+/** Rejects unless the history has the moment. By default, that has all acknowledged writes. */
+export function momentOf(cluster: Cluster, at?: At, groups?: readonly GroupId[]) {
+  const query = { map: mapOf(cluster), timeoutMs: cluster.timeoutMs, at, ...(groups && { groups }) }
+  return runOperation(findMoment(cluster.context, query), cluster.signal)
 }
+
+export const presentOf = async (cluster: Cluster): Promise<Stamp> => (await momentOf(cluster)).stamp
 
 /** Like `presentOf`, but returns undefined if a partition has no history. */
 export async function recordedPresentOf(cluster: Cluster): Promise<Stamp | undefined> {
@@ -120,12 +135,8 @@ export async function* storedKeys(
   const shape = { reverse: false, keysOnly: true, isRaw: true, bytesMax: SCAN_BYTES_MAX }
   for (let start: Uint8Array | undefined = span.start; start !== undefined;) {
     const scan: ScanRequest = { ...shape, start, end: span.end, entriesMax }
-    const { page } = await call<'scan'>(cluster, {
-      kind: 'scan',
-      group,
-      scan,
-      consistency: 'strong'
-    })
+    const read = { kind: 'scan', group, scan, consistency: 'strong' } as const
+    const { page } = await call<'scan'>(cluster, read)
     yield page.entries.map(({ key }) => key)
     start = page.next
   }

@@ -8,7 +8,7 @@ import type { KeyMesh } from '../../client/api/api.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
 import { hasCode, isTemporary, runOperation } from '../../client/calls/promises.ts'
 import type { CallContext } from '../../client/operations/call-context.ts'
-import { fetchRange, findMoment } from '../../client/operations/moments/history-range.ts'
+import { fetchRange } from '../../client/operations/moments/history-range.ts'
 import type { At } from '../../client/operations/moments/moment-cursor.ts'
 import { MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import {
@@ -17,6 +17,7 @@ import {
   type StreamQuery
 } from '../../client/operations/scans/scan.ts'
 import { type Attempt, attemptOf } from '../../client/transactions/transaction-attempt.ts'
+import { momentOf } from './cluster.ts'
 import type { Batches } from './merge.ts'
 import { type OpenCut, withCuts } from './open-cuts.ts'
 import { isStandby } from './read-seal.ts'
@@ -75,16 +76,10 @@ export function readConsistently<L, R>(
   const { context, timeoutMs } = internalsOf(kv, 'readConsistently()')
   return withCuts(context, read.signal, async (openCut) => {
     const job = { ...read, kv, context, map: context.map as ClusterMap, timeoutMs, openCut }
-    const load = read.at === undefined ? loadSomehow : loadPast
-    return await read.use(...(await load(job)))
+    if (read.at === undefined) return await read.use(...(await loadSomehow(job)))
+    // A past moment has no alternative, because every other way would show the present.
+    return await read.use(...(await loadFromCut(job, (await momentOf(job, read.at)).stamp)))
   })
-}
-
-/** Has no alternative, because every other way would show the present. */
-async function loadPast<L>(job: Job<L>): Promise<Loaded<L>> {
-  const { context, map, timeoutMs, at, signal } = job
-  const { stamp } = await runOperation(findMoment(context, { map, timeoutMs, at }), signal)
-  return await loadFromCut(job, stamp)
 }
 
 async function loadSomehow<L>(job: Job<L>): Promise<Loaded<L>> {

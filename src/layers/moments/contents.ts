@@ -24,11 +24,16 @@ export async function* pagesOf(
   yield* mapBatches(batchesOf(reader.pages(key, pageSet), signal), (all) => all.map(pageOf))
 }
 
+/** Converts the expiry times in the head of a Redis value. */
+export type ShiftHead = (head: Uint8Array, byMs: number) => Uint8Array
+
+/** Converts expiry times from the cluster time of one cluster to that of another. */
 export function shiftedContent<T extends Content>(
   content: T,
   byMs: number,
-  shiftHead: (head: Uint8Array, byMs: number) => Uint8Array
+  shiftHead: ShiftHead = (head) => head
 ): T {
+  if (byMs === 0) return content
   const { expiresAt, attributes, value } = content
   return {
     ...content,

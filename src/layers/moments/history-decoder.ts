@@ -1,6 +1,6 @@
 import { unreachable } from '../../base/platform/assert.ts'
 import type { Content } from '../../base/protocol/backup/records.ts'
-import { ByteReader, concatBytes, Malformed } from '../../base/protocol/bytes.ts'
+import { ByteReader, concatBytes, Malformed, NO_BYTES } from '../../base/protocol/bytes.ts'
 import {
   type Change,
   decodeBlock,
@@ -41,7 +41,6 @@ export interface SourceChange extends WatchedChange {
 const OWNER_ROW_BYTES = 17
 /** The values of a larger block are copied, because a view would also keep its old values. */
 const VIEWED_BYTES_MAX = 32 * 1024
-const NO_KEY = new Uint8Array(0)
 
 /** The result returns SourceChange objects. */
 export function newHistoryDecoder(since: Stamp): BlockDecoder {
@@ -106,7 +105,7 @@ class PartitionDecoder {
       case 'flush':
         this.#flushes.push(change)
         if (change.after === undefined) return undefined
-        return this.#keyless(change, { type: 'flush', section: change.section }, undefined)
+        return this.#keyless(change, { type: 'flush', section: change.section })
       default:
         return unreachable(change)
     }
@@ -128,18 +127,14 @@ class PartitionDecoder {
     const { rowKey, before, after, kept } = recorded
     const pageSet = hex(rowKey.subarray(1, OWNER_ROW_BYTES))
     if (rowKey.length === OWNER_ROW_BYTES)
-      return this.#keyless(
-        recorded,
-        { type: 'owner', pageSet, isNew: before === undefined },
-        undefined
-      )
+      return this.#keyless(recorded, { type: 'owner', pageSet, isNew: before === undefined })
     const number = new ByteReader(rowKey.subarray(OWNER_ROW_BYTES))
     const bytes = after && this.#keep(after)
     const change = { page: number.u32() * 2 ** 32 + number.u32(), bytes, ...(kept && { kept }) }
     return this.#keyless(recorded, { type: 'page', pageSet, change }, bytes)
   }
 
-  #keyless({ stamp }: Change, effect: Effect, value: Uint8Array | undefined): SourceChange {
+  #keyless({ stamp }: Change, effect: Effect, value?: Uint8Array): SourceChange {
     const group = this.#group
     return {
       position: 0,
@@ -148,7 +143,7 @@ class PartitionDecoder {
       expired: false,
       group,
       stamp,
-      key: NO_KEY,
+      key: NO_BYTES,
       value,
       effect
     }

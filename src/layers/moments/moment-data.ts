@@ -13,7 +13,7 @@ import { ClusterCut, type CutOutcome, type Moment } from '../../client/operation
 import { MomentReader } from '../../client/operations/moments/moment-reader.ts'
 import { groupOf } from '../../client/routing/calls/transaction-plan.ts'
 import { ALL_KEYS, type Cluster, cutOfAll, partitionsOf, recordedPresentOf } from './cluster.ts'
-import { pagesOf, shiftedContent } from './contents.ts'
+import { pagesOf, type ShiftHead, shiftedContent } from './contents.ts'
 import { type Batches, batched, mapBatches, mergeByKey } from './merge.ts'
 import { withCuts, withExpiredKeys } from './open-cuts.ts'
 import { authenticCursor } from './read-seal.ts'
@@ -26,8 +26,6 @@ export interface StoredKey extends Content {
   readonly key: Uint8Array
   readonly revision: number
 }
-
-export type ShiftHead = (head: Uint8Array, byMs: number) => Uint8Array
 
 export interface SelectedKey {
   readonly key: Uint8Array
@@ -189,20 +187,12 @@ export async function* withAllPages(
 const pageChanges = (...query: Parameters<typeof pagesOf>): Batches<PageChange> =>
   mapBatches(pagesOf(...query), (pages) => pages.map(({ page, value }) => ({ page, bytes: value })))
 
-/** Converts expiry times from the cluster time of the source to that of the standby. */
-export function shifted<T extends Content>(
-  content: T,
-  byMs: number,
-  shiftHead: ShiftHead | undefined
-): T {
-  return byMs === 0 ? content : shiftedContent(content, byMs, shiftHead ?? ((head) => head))
-}
-
 export function shiftedData(
   data: MomentData,
   byMs: number,
   shiftHead: ShiftHead | undefined
 ): MomentData {
-  const shift = (all: readonly StoredKey[]) => all.map((one) => shifted(one, byMs, shiftHead))
+  const shift = (all: readonly StoredKey[]) =>
+    all.map((one) => shiftedContent(one, byMs, shiftHead))
   return { ...data, keys: (range) => mapBatches(data.keys(range), shift) }
 }

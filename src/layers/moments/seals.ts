@@ -9,7 +9,7 @@ import {
 import { equalBytes } from '../../base/protocol/bytes.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
-import { type Cluster, call, FIRST_GROUP, inAllGroups, mapOf } from './cluster.ts'
+import { type Cluster, FIRST_GROUP, inAllGroups, mapOf, mutate, readRecord } from './cluster.ts'
 import { sealOf } from './read-seal.ts'
 
 /** Whether a cluster is a standby. */
@@ -24,11 +24,7 @@ export interface ClusterRole extends Seal {
 
 export async function readRole(cluster: Cluster): Promise<ClusterRole> {
   // The epoch is read last, so that it is at least that of the cursor.
-  const { record } = await call<'get'>(cluster, {
-    kind: 'get',
-    key: CURSOR_KEY,
-    consistency: 'strong'
-  })
+  const record = await readRecord(cluster, CURSOR_KEY)
   const seal = await sealOf(cluster)
   const { epoch, promotion } = seal
   const revision = record?.revision ?? 0
@@ -77,7 +73,5 @@ export async function unsealAll(cluster: Cluster, { epoch, promotion }: Seal): P
 }
 
 async function setSeal(cluster: Cluster, group: GroupId, seal: Seal): Promise<boolean> {
-  const operation = { type: 'seal', ...seal } as const
-  const { result } = await call<'mutate'>(cluster, { kind: 'mutate', group, operation })
-  return result.type === 'done'
+  return (await mutate(cluster, { group, operation: { type: 'seal', ...seal } })).type === 'done'
 }

@@ -99,8 +99,8 @@ async function readCursor(cluster: Cluster, stamp?: Stamp): Promise<StandbyCurso
   const { context, timeoutMs, signal } = cluster
   const reading =
     stamp === undefined
-      ? bytesClient(context, timeoutMs).getEntry(CURSOR_KEY, { ...(signal && { signal }) })
-      : readRecordAt(context, CURSOR_KEY, { stamp, timeoutMs, signal })
+      ? bytesClient(context, timeoutMs).getEntry(CURSOR_KEY, { signal })
+      : readRecordAt(cluster, CURSOR_KEY, stamp)
   return await authenticCursor(cluster, await reading.catch(explainRefusal))
 }
 

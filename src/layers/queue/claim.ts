@@ -1,4 +1,4 @@
-import { utf8 } from '../../base/protocol/bytes.ts'
+import { NO_BYTES, utf8 } from '../../base/protocol/bytes.ts'
 import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
 import type { JOB_KEYS } from '../../base/protocol/queue/jobs.ts'
 import type { Check, Lock, Op, Tx } from '../../client/api/api.ts'
@@ -10,7 +10,7 @@ import { stackOf, summaryOf } from './failures.ts'
 import type { AttemptHistory } from './isolation.ts'
 import { BLOCKED_MS, type KeyRelease, readKeyRelease } from './keyed-job.ts'
 import { encodedKeyOf } from './names.ts'
-import { countIn, hasOpenAttempt, jobKey, NO_BYTES, type Store } from './store.ts'
+import { countIn, hasOpenAttempt, jobKey, type Store } from './store.ts'
 import { runInTraceContext } from './trace-context.ts'
 
 const RETRY_MS = 100

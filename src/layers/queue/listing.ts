@@ -1,10 +1,10 @@
-import { utf8Text } from '../../base/protocol/bytes.ts'
+import { NO_BYTES, utf8Text } from '../../base/protocol/bytes.ts'
 import { JOB_KEYS } from '../../base/protocol/queue/jobs.ts'
 import type { Entry } from '../../client/api/key-api.ts'
 import { checkNames } from '../../client/calls/arguments.ts'
 import type { DeadLetter, DeadLetterOptions, PendingJob } from './api.ts'
 import { checkId } from './names.ts'
-import { countIn, hasOpenAttempt, jobKey, NO_BYTES, type Store } from './store.ts'
+import { countIn, hasOpenAttempt, jobKey, type Store } from './store.ts'
 
 /** The details of several jobs are read at once, so that a job costs no round trip of its own. */
 const BATCH_JOBS = 16

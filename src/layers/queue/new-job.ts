@@ -1,4 +1,4 @@
-import { utf8 } from '../../base/protocol/bytes.ts'
+import { NO_BYTES, utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import type { Tx } from '../../client/api/api.ts'
@@ -6,7 +6,7 @@ import { checkFlag, checkInteger, checkNames, checkValue } from '../../client/ca
 import { TxView } from '../../client/transactions/transaction-attempt.ts'
 import { BLOCKED_MS, KeyedJob } from './keyed-job.ts'
 import { encodeJobKey, withJobKey } from './names.ts'
-import { jobKey, NO_BYTES, type Store } from './store.ts'
+import { jobKey, type Store } from './store.ts'
 import { traceTtlOf } from './trace-context.ts'
 
 export const ADD_OPTIONS = ['delay', 'key', 'rerun'] as const

@@ -4,6 +4,7 @@ import type { KeyMesh, ScanOptions, Tx } from '../../client/api/api.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { checkNames } from '../../client/calls/arguments.ts'
 import { checkVersion } from '../../client/calls/internals.ts'
+import { allEnded } from '../../client/calls/rejections.ts'
 import { traceCalls } from '../../client/calls/tracing.ts'
 import { outsideTransactions } from '../../client/operations/callback-context.ts'
 import { isTx } from '../../client/transactions/transaction-attempt.ts'
@@ -126,9 +127,7 @@ class JobQueue<T, V> implements Queue<T, V> {
     for (let count = 0, start = ''; ;) {
       const ids = await idsIn({ start, end: `${last}\0`, limit: RETRIES_AT_ONCE })
       const retries = ids.map((id) => this.#removeDeadLetter(id, true, options))
-      // None may continue after the call has failed.
-      await Promise.allSettled(retries)
-      count += (await Promise.all(retries)).filter(Boolean).length
+      count += (await allEnded(retries)).filter(Boolean).length
       if (ids.length < RETRIES_AT_ONCE || ids.at(-1) === last) return count
       start = `${ids.at(-1)}\0`
     }

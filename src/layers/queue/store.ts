@@ -1,4 +1,4 @@
-import { concatBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { concatBytes, NO_BYTES, utf8 } from '../../base/protocol/bytes.ts'
 import { canonicalInteger } from '../../base/protocol/keys/attributes.ts'
 import { JOB_KEYS, JOB_POLL_MS } from '../../base/protocol/queue/jobs.ts'
 import type { Check, KeyMesh, Op } from '../../client/api/api.ts'
@@ -15,7 +15,6 @@ import type { QueueOptions, Telemetry } from './api.ts'
 import { checkOnePartition, prefixOfQueue } from './names.ts'
 import { checkTelemetry } from './trace-context.ts'
 
-export const NO_BYTES: Uint8Array = new Uint8Array(0)
 const POLL_OPTIONS = { timeoutMs: JOB_POLL_MS + 1_000 } as const
 
 export const jobKey = (kind: keyof typeof JOB_KEYS, id: Uint8Array): Uint8Array =>

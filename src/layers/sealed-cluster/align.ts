@@ -6,8 +6,9 @@ import { NO_PAGES } from '../../base/protocol/redis/pages.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { RevisedRecord } from '../backup-files/file-format.ts'
 import { ALL_KEYS, type Cluster, partitionsOf, storedKeys } from '../moments/cluster.ts'
+import { shiftedContent } from '../moments/contents.ts'
 import { type Batches, mapBatches } from '../moments/merge.ts'
-import { type HashRange, type MomentData, type StoredKey, shifted } from '../moments/moment-data.ts'
+import type { HashRange, MomentData, StoredKey } from '../moments/moment-data.ts'
 import { isCopied } from '../moments/record-kinds.ts'
 import { highestCounter } from '../moments/seals.ts'
 import {
@@ -212,7 +213,7 @@ function writesOfRecords(standby: Standby, batches: Batches<RevisedRecord>): Bat
     owner = record.type === 'page' ? key : undefined
     if (record.type === 'delete') return deletionOf(key)
     if (record.type === 'put') {
-      const content = shifted(record, cursor.shiftMs, options.shiftFieldExpiries)
+      const content = shiftedContent(record, cursor.shiftMs, options.shiftFieldExpiries)
       return { key, content, revision, pagesFrom, pages: NO_PAGES }
     }
     const content = { value: new Uint8Array(0), attributes: { pageSet: record.pageSet } }

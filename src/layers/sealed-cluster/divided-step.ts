@@ -1,5 +1,5 @@
 import { partitionOf } from '../../base/protocol/keys/partitioning.ts'
-import { type Cluster, call, partitionsOf } from '../moments/cluster.ts'
+import { type Cluster, partitionsOf, readRecord } from '../moments/cluster.ts'
 import type { StepWrite } from '../moments/steps.ts'
 import type { CopiedWrite } from './copied-writes.ts'
 
@@ -22,7 +22,8 @@ export class DividedStep {
     for (const write of piece) {
       const last = this.#lastPuts.get(this.#partitionOf(write))
       const isContinued = last?.revision === write.revision
-      if (isContinued && !revisions.has(last)) revisions.set(last, await this.#revisionOf(last))
+      if (isContinued && !revisions.has(last))
+        revisions.set(last, (await readRecord(this.#standby, last.key))?.revision)
       writes.push(isContinued ? { ...write, ownRevision: revisions.get(last) } : write)
     }
     for (const write of piece) {
@@ -36,10 +37,5 @@ export class DividedStep {
 
   #partitionOf({ key }: Put): number {
     return partitionOf(key, partitionsOf(this.#standby))
-  }
-
-  async #revisionOf({ key }: Put): Promise<number | undefined> {
-    const { record } = await call<'get'>(this.#standby, { kind: 'get', key, consistency: 'strong' })
-    return record?.revision
   }
 }

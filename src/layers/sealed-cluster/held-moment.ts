@@ -11,6 +11,7 @@ import {
   closeUpTo,
   cutOfAll,
   inAllGroups,
+  mutate,
   recordedPresentOf
 } from '../moments/cluster.ts'
 import { type ClusterData, dataOf } from '../moments/moment-data.ts'
@@ -103,6 +104,5 @@ function refOf({ epoch, wholeRevision = 0, incompletePeriods }: Held) {
 
 async function runStep(cluster: Cluster, group: GroupId, step: BackupStep['step'], held: Held) {
   const operation = { type: 'backup', step, pauseMs: 0, ...refOf(held) } as const
-  const { result } = await call<'mutate'>(cluster, { kind: 'mutate', group, operation })
-  return result.type === 'done'
+  return (await mutate(cluster, { group, operation })).type === 'done'
 }

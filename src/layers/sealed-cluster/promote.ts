@@ -6,6 +6,7 @@ import {
   type StandbyCursor
 } from '../../base/protocol/backup/standby.ts'
 import { hasCode } from '../../client/calls/promises.ts'
+import { ignoring } from '../../client/calls/rejections.ts'
 import { bytesClient } from '../moments/bytes-client.ts'
 import { type Cluster, infoOf, partitionsOf, refusal } from '../moments/cluster.ts'
 import { hasLostPartitions } from '../moments/read-seal.ts'
@@ -128,7 +129,7 @@ async function returnToWhole(
   try {
     await withOwnData(cluster, held ?? cursor.wholeAt, async (whole) => {
       await standby.update({ phase: 'promoting' })
-      const changed = await changedKeys(cluster, cursor.wholeAt).catch(unlessCompacted)
+      const changed = await changedKeys(cluster, cursor.wholeAt).catch(ignoring('compacted'))
       await align(standby, cursor, changed ? whole.select(changed) : whole, onProgress)
     })
     return undefined
@@ -136,10 +137,6 @@ async function returnToWhole(
     if (held || !hasCode(error, 'compacted')) throw error
     return NO_MOMENT
   }
-}
-
-function unlessCompacted(error: unknown): undefined {
-  if (!hasCode(error, 'compacted')) throw error
 }
 
 async function open(
@@ -160,6 +157,6 @@ async function endCursor(
   const write = needsGuard ? { put: CURSOR_KEY, value: GUARD } : { delete: CURSOR_KEY }
   await bytesClient(context, timeoutMs).txn(
     { if: [{ key: CURSOR_KEY, revision }], ops: [write] },
-    { allowLowDisk: true, ...(signal && { signal }) }
+    { allowLowDisk: true, signal }
   )
 }

@@ -3,7 +3,7 @@ import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { TICK_MS } from '../../base/protocol/timing.ts'
 import { policyCall } from '../../client/auth/administration.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
-import { type Cluster, call, fullMapOf, sleep } from '../moments/cluster.ts'
+import { type Cluster, fullMapOf, mutate, sleep } from '../moments/cluster.ts'
 
 /** Gets the addresses of the token ports while the caller may still read them. */
 export type OnTokenPorts = (addresses: readonly string[]) => void
@@ -22,7 +22,7 @@ export async function requireTokens(target: Cluster, onTokenPorts?: OnTokenPorts
     const { listeners } = policyOf(await fullMapOf(target))
     if (listeners.length === 0 && !isLate) continue
     onTokenPorts?.(listeners.flatMap(({ addresses }) => addresses))
-    const { result } = await call<'mutate'>(target, policyCall(ENABLE))
+    const result = await mutate(target, policyCall(ENABLE))
     if (result.type !== 'refused') return
     const { code, message } = parseRejection(result.reason)
     if (isLate || code !== 'too_few_nodes')

@@ -3,7 +3,7 @@ import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
 import { policyCall } from '../../client/auth/administration.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
-import { type Cluster, call, fullMapOf } from '../moments/cluster.ts'
+import { type Cluster, fullMapOf, mutate } from '../moments/cluster.ts'
 
 /** Call once the cursor has stopped all copiers. Their changes that are on the way then fail. */
 export async function fenceUsers(target: Cluster): Promise<void> {
@@ -17,10 +17,7 @@ export async function mirror(
   { epoch }: ClusterMap,
   policy: Policy
 ): Promise<boolean> {
-  const { result } = await call<'mutate'>(
-    target,
-    policyCall({ type: 'user mirror', policy, epoch })
-  )
+  const result = await mutate(target, policyCall({ type: 'user mirror', policy, epoch }))
   if (result.type !== 'refused') return true
   if ((await fullMapOf(target)).epoch !== epoch) return false
   throw errorOf(parseRejection(result.reason))

@@ -2,7 +2,7 @@ import { policyOf } from '../../base/protocol/access/policy.ts'
 import { isSealedEpoch } from '../../base/protocol/backup/seal.ts'
 import { CURSOR_KEY, decodeCursor } from '../../base/protocol/backup/standby.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
-import { hasCode } from '../../client/calls/promises.ts'
+import { ignoring } from '../../client/calls/rejections.ts'
 import { type Cluster, fullMapOf, inAllGroups, infoOf, mapOf, refusal } from '../moments/cluster.ts'
 import { readRecordAt } from '../moments/key-at-moment.ts'
 import { sealOf } from '../moments/read-seal.ts'
@@ -73,13 +73,8 @@ async function rehearsalOf(source: Cluster, target: Cluster): Promise<Divergence
 
 async function ownUsersAt(cluster: Cluster, stamp: Stamp | undefined) {
   if (stamp === undefined) return undefined
-  try {
-    const record = await readRecordAt(cluster.context, CURSOR_KEY, { ...cluster, stamp })
-    return decodeCursor(record?.value)?.ownUsers
-  } catch (error) {
-    if (hasCode(error, 'compacted')) return undefined
-    throw error
-  }
+  const record = await readRecordAt(cluster, CURSOR_KEY, stamp).catch(ignoring('compacted'))
+  return decodeCursor(record?.value)?.ownUsers
 }
 
 /** Seals the target. Until it is aligned, a promotion returns it to its own data. */

@@ -1,7 +1,8 @@
 import { equalBytes } from '../../base/protocol/bytes.ts'
-import { ConflictError, errorOf, type KeyMeshError } from '../../base/protocol/errors.ts'
+import { errorOf, type KeyMeshError } from '../../base/protocol/errors.ts'
 import { keyAfter } from '../../base/protocol/reads/scan.ts'
 import type { CallOptions, Entry } from '../../client/api/key-api.ts'
+import { isApplied } from '../../client/calls/rejections.ts'
 import { nameOfKey } from '../../client/operations/transactions/transaction-steps.ts'
 import type { Index } from './catalogue.ts'
 import { DuplicateError, IndexDroppedError } from './errors.ts'
@@ -165,16 +166,5 @@ export class Backfill {
     if (!('code' in keys)) return [{ ...keys, address, revision, row }]
     this.#violations.push(errorOf(keys))
     return []
-  }
-}
-
-/** Resolves with false if the condition of a write did not hold. */
-async function isApplied(write: Promise<unknown>): Promise<boolean> {
-  try {
-    await write
-    return true
-  } catch (error) {
-    if (error instanceof ConflictError) return false
-    throw error
   }
 }

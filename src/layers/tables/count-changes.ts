@@ -1,3 +1,4 @@
+import { allEnded } from '../../client/calls/rejections.ts'
 import { inBatches } from './reader.ts'
 
 const CHANGES_AT_ONCE = 64
@@ -8,11 +9,7 @@ export async function countChanges<T>(
   change: (item: T) => Promise<boolean>
 ): Promise<number> {
   let count = 0
-  for await (const batch of inBatches(items, CHANGES_AT_ONCE)) {
-    const changes = batch.map(change)
-    // Wait for all changes even if one fails, so that none continues after the call has ended.
-    await Promise.allSettled(changes)
-    count += (await Promise.all(changes)).filter(Boolean).length
-  }
+  for await (const batch of inBatches(items, CHANGES_AT_ONCE))
+    count += (await allEnded(batch.map(change))).filter(Boolean).length
   return count
 }

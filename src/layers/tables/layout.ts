@@ -169,6 +169,12 @@ export class Layout {
     }
   }
 
+  /** Like `indexKeys`, but undefined if there is no row, or if the index cannot hold the row. */
+  heldKeys(index: Index, address: Address, row: Row | undefined): IndexKeys | undefined {
+    const keys = row && this.indexKeys(index, address, row)
+    return keys === undefined || 'code' in keys ? undefined : keys
+  }
+
   #notIndexable({ name, on }: Index, row: Row, values: Uint8Array | undefined): Failure {
     const problem =
       `the index ${name} of the table ${this.#table} cannot hold ${describeColumns(row, on)} of ` +

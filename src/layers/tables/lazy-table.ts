@@ -1,6 +1,6 @@
 import type { CallOptions } from '../../client/api/key-api.ts'
 import { INTERNALS, internalsOf } from '../../client/calls/internals.ts'
-import { hasCode } from '../../client/calls/promises.ts'
+import { ignoring } from '../../client/calls/rejections.ts'
 import { awaitedByTransaction } from '../../client/transactions/joined-calls.ts'
 import type { Table, TableTypes } from './api.ts'
 import { copyArgument, copyQuery } from './argument-copy.ts'
@@ -50,9 +50,7 @@ export function lazyTable(
     async grant(columns, options = {}) {
       const own = copyQuery(columns)
       await opening?.wait(options)
-      const feeds = await opener.open(options).catch((error) => {
-        if (!hasCode(error, 'not_found')) throw error
-      })
+      const feeds = await opener.open(options).catch(ignoring('not_found'))
       if (!feeds) return grantMissingTable(opener, own)
       return await new TableClient(feeds, opener.definition).grant(own, options)
     },

@@ -1,6 +1,6 @@
 import type { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { CallOptions } from '../../client/api/key-api.ts'
-import { hasCode } from '../../client/calls/promises.ts'
+import { allEnded, ignoring } from '../../client/calls/rejections.ts'
 import { isCopiedStore } from '../../client/keys/copy-cursors.ts'
 import { Backfill } from './backfill.ts'
 import {
@@ -91,12 +91,9 @@ export async function dropIndex(
 export async function purgeAllIndexes(store: Store, options: CallOptions): Promise<void> {
   for (const [name, { indexes }] of await readCatalogue(store, options)) {
     if (indexes.every(isMaintained)) continue
-    try {
-      await purge(await StoredTable.open(store, name, options), options)
-    } catch (error) {
-      // The drop of a table deletes the keys of all its indexes.
-      if (!hasCode(error, 'not_found')) throw error
-    }
+    // The drop of a table deletes the keys of all its indexes.
+    const purging = StoredTable.open(store, name, options).then((table) => purge(table, options))
+    await purging.catch(ignoring('not_found'))
   }
 }
 
@@ -119,9 +116,7 @@ async function backfill(
   const violations: KeyMeshError[] = []
   for await (const shards of inBatches(table.layout.shards, SHARDS_AT_ONCE)) {
     const runs = shards.map((shard) => new Backfill(table, index, shard, options).run())
-    // Wait for all runs even if one fails, so that none continues after the call has ended.
-    await Promise.allSettled(runs)
-    if (violations.push(...(await Promise.all(runs)).flat()) >= DUPLICATES_SHOWN_MAX) break
+    if (violations.push(...(await allEnded(runs)).flat()) >= DUPLICATES_SHOWN_MAX) break
   }
   return violations
 }

@@ -1,5 +1,6 @@
 import { compareBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { invalid } from '../../base/protocol/errors.ts'
+import { hex } from '../../base/protocol/ids.ts'
 import { hash64 } from '../../base/protocol/keys/partitioning.ts'
 import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import { checkFlag, checkInteger, checkNames } from '../../client/calls/arguments.ts'
@@ -109,25 +110,22 @@ export function spanAfter(span: Span, position: Uint8Array, reverse: boolean): S
  */
 export function fingerprintOf(table: string, query: CheckedQuery): string {
   const conditions = Array.from(query.conditions, ([column, { isEquality, start }]) =>
-    isEquality ? [`${column}=${hexOf(start)}`] : []
+    isEquality ? [`${column}=${hex(start)}`] : []
   )
   const text = JSON.stringify([table, conditions.flat().sort(), query.orderBy, query.reverse])
   return hash64(utf8(text)).toString(16).padStart(16, '0').slice(0, 8)
 }
 
 export function formatCursor({ indexId, position, fingerprint }: Cursor): string {
-  return `${indexId}-${hexOf(position)}-${fingerprint}`
+  return `${indexId}-${hex(position)}-${fingerprint}`
 }
 
-const hexOf = (bytes: Uint8Array): string =>
-  Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
-
 function parseCursor(text: unknown): Cursor {
-  const [, id, hex, fingerprint] = (typeof text === 'string' && CURSOR.exec(text)) || []
-  if (hex === undefined) {
+  const [, id, digits, fingerprint] = (typeof text === 'string' && CURSOR.exec(text)) || []
+  if (digits === undefined) {
     throw invalid(`"after" must be the "next" cursor of an earlier page, not ${describeCell(text)}`)
   }
-  const position = Uint8Array.from(hex.match(/../g) ?? [], (byte) => Number.parseInt(byte, 16))
+  const position = Uint8Array.from(digits.match(/../g) ?? [], (byte) => Number.parseInt(byte, 16))
   return { indexId: Number(id), position, fingerprint }
 }
 

@@ -74,9 +74,6 @@ export async function* scanRows(source: Source, query: CheckedQuery): AsyncGener
   }
 }
 
-export const countRows = (source: Source, query: CheckedQuery): Promise<number> =>
-  runQuery(source, query, (executor) => executor.count())
-
 /**
  * Reads a row by its primary key or by a unique index. `rows` is used only for reads by primary
  * key. Further columns of `key` are conditions.

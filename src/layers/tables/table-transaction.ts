@@ -15,7 +15,7 @@ import type { Source } from './executor.ts'
 import type { Address } from './layout.ts'
 import { type CheckedQuery, checkDeletion, checkFilter, checkQuery, satisfies } from './query.ts'
 import { transactionReader } from './reader.ts'
-import { countRows, findRows, getRow } from './reads.ts'
+import { findRows, getRow, runQuery } from './reads.ts'
 import { describeColumns, findMismatch, ROW_CODEC, type Row, shallowCopy } from './row.ts'
 import type { RowSchema } from './row-schema.ts'
 import type { StoredTable } from './stored-table.ts'
@@ -68,7 +68,7 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
   async count(filter?: unknown, ...more: unknown[]): Promise<number> {
     refuseOptions('count() in a transaction', more)
     const checked = checkFilter(filter)
-    return await this.#read(() => countRows(this.#source, checked))
+    return await this.#read(() => runQuery(this.#source, checked, (executor) => executor.count()))
   }
 
   insertMany(inputs: unknown, ...more: unknown[]): Promise<Row[]> {
@@ -288,8 +288,8 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
       const address = layout.addressOf(row)
       reads.push(address.key)
       for (const index of indexes) {
-        const keys = layout.indexKeys(index, address, row)
-        if (!('code' in keys) && keys.claim !== undefined) reads.push(keys.claim)
+        const claim = layout.heldKeys(index, address, row)?.claim
+        if (claim !== undefined) reads.push(claim)
       }
       // Each of these keys is read and written, and each index entry is written.
       if (2 * reads.length + (i + 1) * indexes.length > TRANSACTION_OPERATIONS_MAX) {

@@ -1,6 +1,7 @@
 import { chooseTags } from '../../base/protocol/access/table-shards.ts'
 import { equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import type { CallOptions, Codec, Entry } from '../../client/api/key-api.ts'
+import { allEnded } from '../../client/calls/rejections.ts'
 import { json } from '../../client/codecs/codecs.ts'
 import { DESCRIPTOR_CODEC, type Descriptor, descriptorKey, type Store } from './catalogue.ts'
 import { inBatches, type Reader, readerOf } from './reader.ts'
@@ -125,9 +126,6 @@ async function deleteKeys(
   const keys = store.scan({ ...options, prefix, keysOnly: true, consistency: 'strong' })
   for await (const batch of inBatches(keys, DELETES_AT_ONCE)) {
     const selected = batch.filter(({ key }) => selects(key.slice(prefix.length)))
-    const deletes = selected.map(({ keyBytes }) => store.delete(keyBytes, options))
-    // Wait for all deletes even if one fails, so that none continues after the call has ended.
-    await Promise.allSettled(deletes)
-    await Promise.all(deletes)
+    await allEnded(selected.map(({ keyBytes }) => store.delete(keyBytes, options)))
   }
 }

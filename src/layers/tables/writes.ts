@@ -68,8 +68,7 @@ export async function writeRow(tx: Tx<Uint8Array>, change: RowChange): Promise<v
 
 async function indexWrites(tx: Tx<Uint8Array>, change: RowChange, index: Index): Promise<Write[]> {
   const { table, address, before, after } = change
-  const previous = before && table.layout.indexKeys(index, address, before)
-  const old = previous === undefined || 'code' in previous ? undefined : previous
+  const old = table.layout.heldKeys(index, address, before)
   const next = after && table.layout.indexKeys(index, address, after)
   if (next !== undefined && 'code' in next) return await refuse(tx, change, index, errorOf(next))
   const isSame = old !== undefined && next !== undefined && equalBytes(old.entry, next.entry)

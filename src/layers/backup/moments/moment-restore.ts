@@ -7,9 +7,7 @@ import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import type { KeyMesh } from '../../../client/api/api.ts'
 import { groupsOf } from '../../../client/calls/arguments.ts'
-import { runOperation } from '../../../client/calls/promises.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
-import { findMoment } from '../../../client/operations/moments/history-range.ts'
 import { ScanStream } from '../../../client/operations/scans/scan.ts'
 import { describeScope } from '../../backup-files/scope.ts'
 import { RedisPlacements } from '../../loading/redis-placements.ts'
@@ -23,7 +21,7 @@ import {
 import { actionOf, type OnChange, type StoreContext } from '../../loading/stores/store-restore.ts'
 import { StoreSet } from '../../loading/stores/store-set.ts'
 import { bytesClient } from '../../moments/bytes-client.ts'
-import { call, refusal } from '../../moments/cluster.ts'
+import { ALL_KEYS, momentOf, presentOf, readRecord, refusal } from '../../moments/cluster.ts'
 import { hasSameContent } from '../../moments/contents.ts'
 import { type Batches, mapBatches } from '../../moments/merge.ts'
 import type { OpenCut } from '../../moments/open-cuts.ts'
@@ -98,13 +96,8 @@ export class MomentRestore {
     this.#request = request
     this.#barrier = new WriteBarrier(context, { partitions, prefixes, timeoutMs, signal })
     this.#kv = bytesClient(this.#barrier.context, timeoutMs)
-    this.#restorer = new Restorer(this.#barrier.context, {
-      cluster: map.clusterId,
-      partitions,
-      prefix: new Uint8Array(0),
-      timeoutMs,
-      ...(signal && { signal })
-    })
+    const target = { cluster: map.clusterId, partitions, prefix: ALL_KEYS, timeoutMs, signal }
+    this.#restorer = new Restorer(this.#barrier.context, target)
   }
 
   /** Must be called first. Takes time in proportion to the changes since the moment. */
@@ -160,11 +153,6 @@ export class MomentRestore {
     await this.#barrier.hold(() => this.#write(hooks))
   }
 
-  #findPresent() {
-    const { context, map, timeoutMs, signal } = this.#request
-    return runOperation(findMoment(context, { map, timeoutMs }), signal)
-  }
-
   async #write({ beforeWrites, onChange }: RunHooks): Promise<void> {
     await beforeWrites(await this.checkCrossings())
     this.#onChange = onChange
@@ -177,7 +165,7 @@ export class MomentRestore {
   async #openPart(choice: Choice, onRewind: (fraction: number) => void): Promise<Part> {
     const { stamp, timeoutMs, signal, deletesOthers, onSkipped } = this.#request
     const { selection, named } = choice
-    const cluster = { kv: this.#kv, call: { timeout: timeoutMs, ...(signal && { signal }) } }
+    const cluster = { kv: this.#kv, call: { timeout: timeoutMs, signal } }
     // Rows need the descriptor of their table, and files their chunks.
     const store = named?.store.source ?? (await storeAround(cluster, selection.from))?.prefix
     const prefix = store === undefined ? selection.from : utf8(store)
@@ -202,7 +190,7 @@ export class MomentRestore {
     const prefix = part.selection.to
     let source: MomentSource | undefined
     const present = async (): Promise<MomentSource> => {
-      source ??= await this.#sourceAt((await this.#findPresent()).stamp, prefix)
+      source ??= await this.#sourceAt(await presentOf(this.#request), prefix)
       return source
     }
     const scanStored = (span: KeySpan) => {
@@ -213,13 +201,12 @@ export class MomentRestore {
     const isStored = async (key: Uint8Array, content: Content): Promise<boolean> => {
       // Writers wait meanwhile, and a redundant write does no harm.
       if (isWriting && !this.#hasEqualValues) return false
-      const get = { kind: 'get', key, consistency: 'strong' } as const
-      const { record } = await call<'get'>({ context, timeoutMs }, get)
+      const record = await readRecord({ context, timeoutMs }, key)
       const isEqual = record !== undefined && hasSameContent(content, record)
       this.#hasEqualValues ||= isEqual
       return isEqual
     }
-    const { time } = (await this.#findPresent()).range
+    const { time } = (await momentOf(this.#request)).range
     yield* mapBatches(differencesOf({ ...part, time, scanStored, isStored, present }), (all) => {
       const pairs = all.filter(({ saved }) => deletesOthers || saved !== undefined)
       for (const { key, saved, stored } of pairs)

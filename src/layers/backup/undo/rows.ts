@@ -1,9 +1,8 @@
 import { concatBytes, startsWith, utf8 } from '../../../base/protocol/bytes.ts'
 import type { KeyCheck } from '../../../base/protocol/commit/transaction.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
-import { hasCode } from '../../../client/calls/promises.ts'
+import { ignoring } from '../../../client/calls/rejections.ts'
 import type { Cluster } from '../../loading/stores/locate.ts'
-import { keysIn } from '../../loading/stores/row-writer.ts'
 import { nameOfRow } from '../../loading/stores/table.ts'
 import { isMaintained } from '../../tables/catalogue.ts'
 import { decodeRow } from '../../tables/check/index-check.ts'
@@ -52,7 +51,7 @@ export class RowIndexes {
     const stored = (one: Uint8Array | undefined) => (one ? [concatBytes([prefix, one])] : [])
     const keysOf = (value: Uint8Array | undefined): RowKeys => {
       const row = decodeRow(value)
-      const all = indexes.map((index) => keysIn(layout, index, address, row))
+      const all = indexes.map((index) => layout.heldKeys(index, address, row))
       return {
         entries: all.flatMap((keys) => stored(keys?.entry)),
         claims: all.flatMap((keys) => stored(keys?.claim))
@@ -74,7 +73,7 @@ export class RowIndexes {
   /** Call after a failed check. Completes a change of the indexes that was interrupted. */
   async refresh(): Promise<void> {
     for (const table of this.#tables.values())
-      await table?.raiseShards(table.layout.shards, this.#cluster.call).catch(ignoreDropped)
+      await table?.raiseShards(table.layout.shards, this.#cluster.call).catch(ignoring('not_found'))
     this.#tables.clear()
   }
 
@@ -83,12 +82,8 @@ export class RowIndexes {
     const name = `${store}r/${table}`
     if (!this.#tables.has(name)) {
       const opened = StoredTable.open(kv.namespace(store), table, call)
-      this.#tables.set(name, await opened.catch(ignoreDropped))
+      this.#tables.set(name, await opened.catch(ignoring('not_found')))
     }
     return this.#tables.get(name)
   }
-}
-
-function ignoreDropped(error: unknown): undefined {
-  if (!hasCode(error, 'not_found')) throw error
 }

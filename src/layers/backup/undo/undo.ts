@@ -3,15 +3,13 @@ import { startsWith } from '../../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
-import { runOperation } from '../../../client/calls/promises.ts'
 import type { CallContext } from '../../../client/operations/call-context.ts'
 import { sizeOf } from '../../../client/operations/changes/change-buffer.ts'
-import { findMoment } from '../../../client/operations/moments/history-range.ts'
 import type { Cluster } from '../../loading/stores/locate.ts'
 import { actionOf, type Change } from '../../loading/stores/store-restore.ts'
 import { bytesClient } from '../../moments/bytes-client.ts'
 import { changesBetween } from '../../moments/changes-between.ts'
-import { ALL_KEYS } from '../../moments/cluster.ts'
+import { ALL_KEYS, momentOf } from '../../moments/cluster.ts'
 import { type Batches, mapBatches } from '../../moments/merge.ts'
 import { kindOf } from '../../moments/record-kinds.ts'
 import { isWhole, requireWholeAt } from '../../moments/whole-moment.ts'
@@ -89,7 +87,7 @@ export class Undo {
 
   constructor(request: UndoRequest) {
     const { context, timeoutMs, signal } = request
-    const call = { timeout: timeoutMs, ...(signal && { signal }) }
+    const call = { timeout: timeoutMs, signal }
     this.#request = request
     this.#cluster = { kv: bytesClient(context, timeoutMs), call }
     this.#rows = new RowIndexes(this.#cluster)
@@ -157,8 +155,8 @@ export class Undo {
 
   /** Takes in what has happened to the keys of the window since its end. */
   async #catchUp(): Promise<void> {
-    const { context, map, prefix, timeoutMs, signal } = this.#request
-    const { stamp, range } = await runOperation(findMoment(context, { map, timeoutMs }), signal)
+    const { context, prefix } = this.#request
+    const { stamp, range } = await momentOf(this.#request)
     this.#timeOffsetMs = range.time - context.clock.monotonic()
     for await (const batch of this.#changes(this.#caughtUpTo, stamp, prefix, false)) {
       for (const change of batch) {

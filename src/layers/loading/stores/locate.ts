@@ -1,7 +1,7 @@
-import { errorCode } from '../../../base/platform/errors.ts'
 import { concatBytes, startsWith, utf8, utf8Text } from '../../../base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../client/api/api.ts'
 import type { CallOptions } from '../../../client/api/key-api.ts'
+import { ignoring } from '../../../client/calls/rejections.ts'
 import {
   gapsOf,
   MARKER,
@@ -59,13 +59,8 @@ export const describeStore = ({ prefix, layer }: FoundStore): string =>
 
 /** A caller who may not read the marker learns nothing, and so sees no store. */
 export async function layerAt({ kv, call }: Cluster, prefix: string): Promise<Layer | undefined> {
-  try {
-    const marker = await kv.get(prefix + MARKER, call)
-    return layerOf(marker && utf8Text(marker))
-  } catch (error) {
-    if (errorCode(error) === 'forbidden') return undefined
-    throw error
-  }
+  const marker = await kv.get(prefix + MARKER, call).catch(ignoring('forbidden'))
+  return layerOf(marker && utf8Text(marker))
 }
 
 /** Returns the innermost store of the cluster whose prefix `key` begins with. */

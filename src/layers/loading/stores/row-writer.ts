@@ -6,7 +6,7 @@ import type { CallOptions } from '../../../client/api/key-api.ts'
 import { nameOfKey } from '../../../client/operations/transactions/transaction-steps.ts'
 import { type Index, isMaintained } from '../../tables/catalogue.ts'
 import { decodeRow } from '../../tables/check/index-check.ts'
-import { type Address, EMPTY, type IndexKeys, type Layout } from '../../tables/layout.ts'
+import { type Address, EMPTY } from '../../tables/layout.ts'
 import { describeColumns, type Row } from '../../tables/row.ts'
 import type { StoredTable } from '../../tables/stored-table.ts'
 
@@ -29,17 +29,6 @@ interface Attempt {
 
 const TRANSACTION_BYTES = 4 * 1024 * 1024
 const PAGE_ROWS_MAX = 256
-
-/** Returns undefined if there is no row, or if the index cannot hold it. */
-export function keysIn(
-  layout: Layout,
-  index: Index,
-  address: Address,
-  row: Row | undefined
-): IndexKeys | undefined {
-  const keys = row && layout.indexKeys(index, address, row)
-  return keys === undefined || 'code' in keys ? undefined : keys
-}
 
 /**
  * Writes rows with their index keys in transactions, while the table is in use. A row may need a
@@ -123,7 +112,7 @@ export class RowWriter {
   async #prefetch({ tx, indexes }: Attempt, { address, value }: WantedRow): Promise<void> {
     const versions = [decodeRow(await tx.get(address.key)), decodeRow(value)]
     const claims = indexes.flatMap((index) =>
-      versions.flatMap((row) => keysIn(this.#table.layout, index, address, row)?.claim ?? [])
+      versions.flatMap((row) => this.#table.layout.heldKeys(index, address, row)?.claim ?? [])
     )
     await Promise.all(claims.map((claim) => tx.get(claim)))
   }
@@ -135,7 +124,7 @@ export class RowWriter {
     if (value === undefined) tx.delete(address.key)
     else tx.put(address.key, value)
     for (const index of indexes) {
-      const old = keysIn(layout, index, address, before)
+      const old = layout.heldKeys(index, address, before)
       if (old !== undefined) tx.delete(old.entry)
       if (old?.claim && equalBytes((await tx.get(old.claim)) ?? EMPTY, address.id)) {
         tx.delete(old.claim)
@@ -158,7 +147,7 @@ export class RowWriter {
     if (ownerId === undefined || equalBytes(ownerId, id)) return
     const address = layout.addressOfId(ownerId)
     const hasValue = (row: Row | undefined): row is Row =>
-      equalBytes(keysIn(layout, index, address, row)?.claim ?? EMPTY, claim)
+      equalBytes(layout.heldKeys(index, address, row)?.claim ?? EMPTY, claim)
     const owner = decodeRow(await tx.get(address.key))
     if (!hasValue(owner)) return
     const wanted = await this.#findWanted(address)

@@ -27,7 +27,7 @@ import { definitionOf } from '../../tables/stored-rows.ts'
 import { hasSameTags, StoredTable } from '../../tables/stored-table.ts'
 import { avoidDropped, type Tombstone } from '../../tables/tombstones.ts'
 import { findDuplicate } from './duplicates.ts'
-import { keysIn, RowWriter, type WantedRow } from './row-writer.ts'
+import { RowWriter, type WantedRow } from './row-writer.ts'
 import {
   actionOf,
   type Counts,
@@ -194,7 +194,7 @@ export class TableRestore implements StoreRestore {
   async *#claims(index: Index) {
     for await (const pair of this.#pairs()) {
       const row = this.#finalRow(pair)
-      const key = keysIn(this.#layout, index, pair.address, row)?.claim
+      const key = this.#layout.heldKeys(index, pair.address, row)?.claim
       if (key && row) yield { key, row, isSaved: pair.saved !== undefined }
     }
   }

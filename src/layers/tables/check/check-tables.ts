@@ -1,6 +1,7 @@
 import { equalBytes, utf8 } from '../../../base/protocol/bytes.ts'
 import type { KeyMesh } from '../../../client/api/api.ts'
 import type { CallOptions, Entry } from '../../../client/api/key-api.ts'
+import { allEnded } from '../../../client/calls/rejections.ts'
 import { bytes } from '../../../client/codecs/codecs.ts'
 import { isClaimed, MARKER, markerOf } from '../../../client/keys/claim-prefix.ts'
 import { descriptorKey, isDescriptor, LAYOUT, SHARED_PREFIX, type Store } from '../catalogue.ts'
@@ -122,9 +123,7 @@ class Checker {
       const isReported = suspected?.kind === 'missing_table' && this.#missing.has(suspected.table)
       return suspected === undefined || isReported ? [] : await this.#establish(entry.keyBytes)
     })
-    // Wait for all even if one fails, so that no repair continues after the call has ended.
-    await Promise.allSettled(checks)
-    return (await Promise.all(checks)).flat().filter(({ kind, table }) => {
+    return (await allEnded(checks)).flat().filter(({ kind, table }) => {
       if (kind !== 'missing_table') return true
       const isFirst = !this.#missing.has(table)
       this.#missing.add(table)

@@ -147,8 +147,7 @@ export class IndexCheck {
   }
 
   #keysOf(index: Index, placed: PlacedRow | undefined): IndexKeys | undefined {
-    const keys = placed?.row && this.#table.layout.indexKeys(index, placed.address, placed.row)
-    return keys === undefined || 'code' in keys ? undefined : keys
+    return placed && this.#table.layout.heldKeys(index, placed.address, placed.row)
   }
 
   async #read(id: Uint8Array): Promise<PlacedRow | undefined> {
