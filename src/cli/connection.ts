@@ -33,10 +33,9 @@ export async function withRouter<T>(
   }
 }
 
-/** The public API on the router of `withRouter`, with strong reads that wait out an overload. */
-export function clientOn(router: RequestRouter, timeoutMs: number): KeyMesh<Uint8Array> {
-  const defaults = { timeoutMs, consistency: 'strong', retryOverloaded: true } as const
-  return openKeyMesh(backendOf(router), defaults, bytes)
+export function viewOf({ view }: RequestRouter): ClusterView {
+  if (view === undefined) throw new TypeError('the connected client has no cluster view')
+  return view
 }
 
 /** Returns the router's view of the cluster. Rejects if the caller may not see the status. */
@@ -44,8 +43,7 @@ export async function permittedView(
   router: RequestRouter,
   { timeoutMs }: ConnectionSettings
 ): Promise<ClusterView> {
-  const { view } = router
-  if (view === undefined) throw new TypeError('the connected client has no cluster view')
+  const view = viewOf(router)
   if (view.refusal === undefined) return view
   // Request the status anyway, so that the refusal appears in the audit log.
   await new Promise((resolve) => router.call({ kind: 'prospect' }, { timeoutMs }, resolve))

@@ -20,17 +20,15 @@ interface SizeLimit {
 }
 
 export function parseKey(text: string, isBase64url: boolean): Uint8Array {
-  const bytes = isBase64url
-    ? parseBase64url(text)
-    : argumentBytes('KEY', text, 'use --base64url for binary keys')
-  return checkKey(NO_PREFIX, bytes)
+  return checkKey(NO_PREFIX, parseKeyPart('KEY', text, isBase64url))
 }
 
 /** Parses a prefix or range bound, which unlike a key may be empty. */
 export function parseKeyPart(name: string, text: string, isBase64url: boolean): Uint8Array {
-  return isBase64url
-    ? parseBase64url(text, name)
-    : argumentBytes(name, text, 'use --base64url for binary keys')
+  if (!isBase64url) return argumentBytes(name, text, 'use --base64url for binary keys')
+  const bytes = decodeBase64url(text)
+  if (bytes !== undefined) return bytes
+  throw new InvalidOptions(`${name}: ${JSON.stringify(text)} is not base64url without padding`)
 }
 
 /**
@@ -42,14 +40,11 @@ export function argumentBytes(name: string, text: string, advice: string): Uint8
   throw new InvalidOptions(`${name}: is not UTF-8, or contains the character U+FFFD; ${advice}`)
 }
 
-function parseBase64url(text: string, name = 'KEY'): Uint8Array {
-  const bytes = decodeBase64url(text)
-  if (bytes !== undefined) return bytes
-  throw new InvalidOptions(`${name}: ${JSON.stringify(text)} is not base64url without padding`)
-}
-
-export function readStdinValue(signal: AbortSignal): Promise<Uint8Array> {
-  return readStdin(signal, { bytesMax: VALUE_BYTES_MAX, subject: 'a value' })
+/** Reads the argument VALUE, in which `-` stands for standard input. */
+export async function readValue(text: string, signal: AbortSignal): Promise<Uint8Array> {
+  if (text === '-')
+    return await readStdin(signal, { bytesMax: VALUE_BYTES_MAX, subject: 'a value' })
+  return argumentBytes('VALUE', text, 'use - to read a binary value from standard input')
 }
 
 /** Reads all of standard input. Rejects with `too_large` as soon as it exceeds `limit`. */

@@ -78,3 +78,5 @@ export function formatProgress(
 export function formatCount(count: number, noun: string, plural = 's'): string {
   return `${String(count).replace(/\B(?=(\d{3})+$)/g, ',')} ${noun}${count === 1 ? '' : plural}`
 }
+
+export const isoTime = (time: number): string => new Date(time).toISOString()

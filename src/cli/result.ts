@@ -28,7 +28,7 @@ export interface CommandResult {
 
 /** A result whose two forms are cheap to build. */
 export function doneWith(json: unknown, plain: string, isYes = true): CommandResult {
-  return { json: () => json, plain: () => plain, ...(!isYes && { exitCode: EXIT.no }) }
+  return { json: () => json, plain: () => plain, exitCode: isYes ? EXIT.done : EXIT.no }
 }
 
 /** The result of a command that has already printed its output. */

@@ -1,7 +1,7 @@
 import { errorOf, KeyMeshError } from '../../base/protocol/errors.ts'
 import { SYSTEM_GROUP } from '../../base/protocol/ids.ts'
 import { parseRejection } from '../../client/operations/cluster/cluster-admin.ts'
-import { call } from '../../layers/moments/cluster.ts'
+import { mutate } from '../../layers/moments/cluster.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
 import type { Invocation } from '../result.ts'
@@ -18,9 +18,8 @@ export async function recordBackup(
   try {
     const change = { type: 'record-backup', time: await timeOfData() } as const
     const operation = { type: 'change-cluster', change } as const
-    const mutation = { kind: 'mutate', group: SYSTEM_GROUP, operation } as const
-    const { result } = await withRouter(connection, signal, (context) =>
-      call<'mutate'>({ context, timeoutMs, signal }, mutation, { queues: false })
+    const result = await withRouter(connection, signal, (context) =>
+      mutate({ context, timeoutMs, signal }, { group: SYSTEM_GROUP, operation }, { queues: false })
     )
     if (result.type === 'refused') throw errorOf(parseRejection(result.reason))
   } catch (error) {

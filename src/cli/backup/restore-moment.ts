@@ -2,10 +2,8 @@ import { utf8 } from '../../base/protocol/bytes.ts'
 import { dateOfMoment } from '../../base/protocol/history/dates.ts'
 import { DATABASES } from '../../base/protocol/redis/databases.ts'
 import { hasCode } from '../../client/calls/promises.ts'
-import { createCallContext } from '../../client/operations/call-context.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { homePrefix, spreadPrefix } from '../../client/redis/key-layout.ts'
-import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { Choice } from '../../layers/backup/choice.ts'
 import { type Crossing, describeCrossing } from '../../layers/backup/moments/crossings.ts'
 import {
@@ -18,7 +16,6 @@ import { selectionOf } from '../../layers/loading/selection.ts'
 import { withCuts } from '../../layers/moments/open-cuts.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { confirmChanges } from '../confirm.ts'
-import { withRouter } from '../connection.ts'
 import { incomplete } from '../incomplete.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'
@@ -30,10 +27,9 @@ import { ChangeSummary, LISTED_DEFAULT } from './change-summary.ts'
 import { isDropped, stampOf } from './moment.ts'
 import { readChoice } from './names.ts'
 import { repeatCommand, undoCommand } from './restore-commands.ts'
-import { type Target, targetOf } from './target.ts'
+import { type Target, withTarget } from './target.ts'
 
 interface Job extends Invocation {
-  readonly router: RequestRouter
   readonly target: Target
   readonly restore: MomentRestore
   /** No selection was given, which may be an oversight. */
@@ -51,7 +47,7 @@ const CROSSINGS_UNKNOWN =
 
 /** `keymesh restore --at WHEN`. */
 export async function restoreMoment(invocation: Invocation): Promise<CommandResult> {
-  const { values, connection, signal } = invocation
+  const { values, signal } = invocation
   const choices = readChoices(invocation)
   const copies = choices.some(isCopy)
   const deletesOthers = values.get('deleteOthers') === true || !copies
@@ -65,24 +61,14 @@ export async function restoreMoment(invocation: Invocation): Promise<CommandResu
     if (tally.skipped++ < LISTED_DEFAULT) tally.skips.push(message)
     printMessage(message)
   }
-  return await withRouter(connection, signal, async (router) => {
-    const target = targetOf(router, invocation)
-    const stamp = await stampOf(router, target, String(values.get('at')))
+  const request = { choices, deletesOthers, splitsTransactions, onRead, onSkipped }
+  return await withTarget(invocation, async (target) => {
+    const stamp = await stampOf(target, String(values.get('at')))
     const time = new Date(dateOfMoment(target.map, stamp)).toISOString()
     const moment = { time, cursor: formatMomentCursor(target.map, stamp) }
-    return await withCuts(router, signal, (openCut) => {
-      const restore = new MomentRestore({
-        ...target,
-        context: createCallContext(router),
-        openCut,
-        stamp,
-        choices,
-        deletesOthers,
-        splitsTransactions,
-        onRead,
-        onSkipped
-      })
-      return run({ ...invocation, router, target, restore, coversAllKeys, copies, moment, tally })
+    return await withCuts(target.router, signal, (openCut) => {
+      const restore = new MomentRestore({ ...target, ...request, openCut, stamp })
+      return run({ ...invocation, target, restore, coversAllKeys, copies, moment, tally })
     })
   })
 }
@@ -156,13 +142,13 @@ function warningsOf({ target }: Job, crossing: Crossing | undefined): readonly s
 }
 
 async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
-  const { router, target, restore, moment, tally } = job
-  const warnings = [...(await restore.placements.apply(router, target.timeoutMs))]
+  const { target, restore, moment, tally } = job
+  const warnings = [...(await restore.placements.apply(target.router, target.timeoutMs))]
   for (const warning of warnings) printMessage(warning)
   const { done, undoing } = await writeChanges(job, planned, warnings)
   const { skipped } = tally
   const rest = skipped > 0 ? `; ${formatCount(skipped, 'item')} could not be restored` : ''
-  const canUndo = !(await isDropped(router, target, undoing.undoCursor))
+  const canUndo = !(await isDropped(target, undoing.undoCursor))
   const notes = canUndo ? [...undoWarnings(job, done)] : [NO_UNDO]
   const outcome = `restored ${moment.time}: ${done.describe('past')}${rest}`
   const json = { ...moment, dryRun: false, ...done.counts, skipped, ...(canUndo && undoing) }
@@ -172,7 +158,7 @@ async function write(job: Job, planned: ChangeSummary): Promise<CommandResult> {
 }
 
 async function writeChanges(job: Job, planned: ChangeSummary, warnings: string[]) {
-  const { router, target, restore, values, moment, connection, signal } = job
+  const { target, restore, values, moment, connection, signal } = job
   const done = new ChangeSummary()
   const undoing = { undoCursor: '', undo: '' }
   let advice: string | undefined
@@ -181,7 +167,7 @@ async function writeChanges(job: Job, planned: ChangeSummary, warnings: string[]
       warnings.push(warning)
       printMessage(warning)
     }
-    undoing.undoCursor = formatMomentCursor(target.map, await stampOf(router, target, 'now'))
+    undoing.undoCursor = formatMomentCursor(target.map, await stampOf(target, 'now'))
     undoing.undo = undoCommand(values, undoing.undoCursor, job.copies)
     const repeat = repeatCommand(values, moment.cursor)
     advice = `finish it with "${repeat}", or undo it with "${undoing.undo}"`

@@ -6,8 +6,6 @@ import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { fetchFullMap } from '../../client/auth/administration.ts'
 import { hasCode, isTemporary } from '../../client/calls/promises.ts'
-import { backendOf } from '../../client/keymesh.ts'
-import type { RequestRouter } from '../../client/routing/request-router.ts'
 import {
   type BackupOptions,
   createBackup,
@@ -26,9 +24,9 @@ import {
 } from '../../layers/backup-files/scope.ts'
 import { quoteKey } from '../../layers/loading/selection.ts'
 import { type Cluster, describeStore, storeAround } from '../../layers/loading/stores/locate.ts'
+import { bytesClient } from '../../layers/moments/bytes-client.ts'
 import { descriptorKey } from '../../layers/tables/catalogue.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { clientOn, withRouter } from '../connection.ts'
 import { type Chain, InputFiles, readersOf } from '../data-files/input-files.ts'
 import { isStandardOutput, type Write, withOutput } from '../data-files/output-file.ts'
 import { sinkFor } from '../log-sink.ts'
@@ -40,7 +38,7 @@ import { stampOf } from './moment.ts'
 import { readScope, storePrefixOf } from './names.ts'
 import { recordBackup } from './record.ts'
 import { type FileReport, reportJson, reportLine } from './report.ts'
-import { readPrefix, targetOf } from './target.ts'
+import { readPrefix, type Target, withTarget } from './target.ts'
 
 interface Job {
   readonly path: string
@@ -104,15 +102,15 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
   const { values, connection, signal } = invocation
   const at = values.get('at') as string | undefined
   const { prefix, scope } = job
-  return withRouter(connection, signal, async (router) => {
-    const target = targetOf(router, invocation)
-    const cluster = { kv: clientOn(router, target.timeoutMs), call: { signal } }
+  return withTarget(invocation, async (target) => {
+    const { context, timeoutMs } = target
+    const cluster = { kv: bytesClient(context, timeoutMs), call: { signal } }
     const base = await baseOf(job, target.cluster)
-    const past = at === undefined ? undefined : { stamp: await stampOf(router, target, at) }
-    const { context } = backendOf(router)
+    const past = at === undefined ? undefined : { stamp: await stampOf(target, at) }
+
     if (scope !== undefined && !base && !past) await requireStored(cluster, prefix, scope)
     if (scope === undefined && hasSection(prefix)) await warnAboutPart(cluster, prefix)
-    const users = await readUsers(job, invocation, router)
+    const users = await readUsers(job, invocation, target)
     const report = await withProgress({ label: 'saving', ...connection }, async (progress) => {
       const onProgress = (keys: number, total: number): void => {
         progress.keys = keys
@@ -137,11 +135,15 @@ function run(job: Job, invocation: Invocation, write: Write): Promise<FileReport
 }
 
 /** Without `--with-users`, a backup needs neither an admin nor the system group. */
-async function readUsers({ wantsUsers }: Job, invocation: Invocation, router: RequestRouter) {
+async function readUsers(
+  { wantsUsers }: Job,
+  invocation: Invocation,
+  { router, timeoutMs }: Target
+) {
   const withUsers = invocation.values.get('withUsers') === true
   if (!wantsUsers && !withUsers) return undefined
   try {
-    return usersIn(await fetchFullMap(router, targetOf(router, invocation).timeoutMs), withUsers)
+    return usersIn(await fetchFullMap(router, timeoutMs), withUsers)
   } catch (error) {
     if (withUsers || !(hasCode(error, 'forbidden') || isTemporary(error))) throw error
     printMessage(`the backup will lack the users: ${errorMessage(error)}`)

@@ -7,7 +7,6 @@ import { errorMessage } from '../../base/platform/errors.ts'
 import { formatDuration } from '../../base/platform/units.ts'
 import { InvalidBackup } from '../../layers/backup-files/file-reader.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { withRouter } from '../connection.ts'
 import { STANDARD_STREAM, withDiskFault, withKeepAdvice } from '../data-files/output-file.ts'
 import { printFailure, printMessage, printResult } from '../output.ts'
 import {
@@ -19,7 +18,7 @@ import {
 } from '../result.ts'
 import { freeSpace, prune, type Retention } from './retention.ts'
 import { readSelection, saveTo } from './save.ts'
-import { targetOf } from './target.ts'
+import { withTarget } from './target.ts'
 
 interface Schedule extends Retention {
   readonly everyMs: number
@@ -131,9 +130,9 @@ async function saveOnce(
 /** If the disk is full, makes room for the next attempt. */
 async function onFailure(error: unknown, plan: Schedule, invocation: Invocation): Promise<never> {
   if (!isOutOfSpace(error)) throw error
-  const { values, connection, signal } = invocation
-  await withRouter(connection, signal, (router) => {
-    const series = { ...readSelection(values), cluster: targetOf(router, invocation).cluster }
+  const { values, signal } = invocation
+  await withTarget(invocation, ({ cluster }) => {
+    const series = { ...readSelection(values), cluster }
     return withDiskFault(`free ${plan.directory}`, () => freeSpace(plan, series, signal))
   }).finally(() => signal.throwIfAborted())
   throw withKeepAdvice(error)

@@ -3,13 +3,11 @@ import { errorOf, failure } from '../../base/protocol/errors.ts'
 import { dateOfMoment, dateOfStamp } from '../../base/protocol/history/dates.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { hasCode } from '../../client/calls/promises.ts'
-import { createCallContext } from '../../client/operations/call-context.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { Undo, type WindowSummary } from '../../layers/backup/undo/undo.ts'
 import { quoteKey } from '../../layers/loading/selection.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { confirmChanges, DECLINED } from '../confirm.ts'
-import { withRouter } from '../connection.ts'
 import { incomplete } from '../incomplete.ts'
 import { NO_PREFIX } from '../input.ts'
 import { printMessage } from '../output.ts'
@@ -19,7 +17,7 @@ import { LISTED_DEFAULT } from './change-summary.ts'
 import { stampOf } from './moment.ts'
 import { readChoice } from './names.ts'
 import { repeatUndoCommand } from './restore-commands.ts'
-import { type Target, targetOf } from './target.ts'
+import { type Target, withTarget } from './target.ts'
 import { UndoReport } from './undo-report.ts'
 
 interface Job extends Invocation {
@@ -37,23 +35,18 @@ const PERMISSIONS =
 
 /** `keymesh undo`. */
 export async function undo(invocation: Invocation): Promise<CommandResult> {
-  const { values, connection, signal } = invocation
+  const { values } = invocation
   if (!values.has('since'))
     throw new InvalidOptions('--since is required; give the time at which the mistake began')
   const prefix = readChoice(values, { prefix: NO_PREFIX }).selection.from
   const isDryRun = values.get('dryRun') === true
-  return await withRouter(connection, signal, async (router) => {
-    const target = targetOf(router, invocation)
-    const since = await stampOf(router, target, String(values.get('since')), '--since')
-    const until = await stampOf(router, target, String(values.get('until') ?? 'now'), '--until')
+  return await withTarget(invocation, async (target) => {
+    const since = await stampOf(target, String(values.get('since')), '--since')
+    const until = await stampOf(target, String(values.get('until') ?? 'now'), '--until')
     if (until < since) throw new InvalidOptions('--until is earlier than --since')
     const splitsTransactions = values.get('splitTransactions') === true
     const request = { since, until, prefix, isDryRun, splitsTransactions }
-    const context = createCallContext(router)
-    return await run(
-      { ...invocation, ...request, target },
-      new Undo({ ...target, ...request, context })
-    )
+    return await run({ ...invocation, ...request, target }, new Undo({ ...target, ...request }))
   })
 }
 

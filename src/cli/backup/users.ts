@@ -7,15 +7,13 @@ import {
 } from '../../base/protocol/access/policy.ts'
 import type { ClusterId } from '../../base/protocol/ids.ts'
 import { changePolicy, fetchFullMap } from '../../client/auth/administration.ts'
-import { backendOf } from '../../client/keymesh.ts'
-import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { hasUsers } from '../../layers/backup-files/create.ts'
 import { refusal } from '../../layers/moments/cluster.ts'
 import { requireTokens } from '../../layers/sealed-cluster/require-tokens.ts'
 import { awaitEnforcement } from '../access/changes.ts'
 import { printMessage } from '../output.ts'
 import type { Invocation } from '../result.ts'
-import { targetOf } from './target.ts'
+import type { Target } from './target.ts'
 
 /** The users of a backup or an archive. */
 export interface SavedUsers {
@@ -60,7 +58,7 @@ const requiredTokens = (saved: Policy): boolean =>
  * backup's, unless the operator has selected the keys.
  */
 export async function planAccess(
-  router: RequestRouter,
+  target: Target,
   invocation: Invocation,
   { source, encoded, isLatest }: SavedUsers,
   isSelection = false
@@ -68,7 +66,7 @@ export async function planAccess(
   const unchanged = { hasUsers: false, enablesAuth: false }
   if (encoded === undefined) return unchanged
   const saved = POLICY.decode(encoded)
-  const map = await fetchFullMap(router, targetOf(router, invocation).timeoutMs)
+  const map = await fetchFullMap(target.router, target.timeoutMs)
   const own = policyOf(map)
   const isForeign = map.clusterId !== source
   // The identity key of the first user outlasts all users.
@@ -90,15 +88,15 @@ export async function planAccess(
 
 /** Must be the last step of a restore, because it may end this client's own access. */
 export async function restoreAccess(
-  router: RequestRouter,
+  target: Target,
   invocation: Invocation,
   { policy, enablesAuth }: AccessPlan
 ): Promise<void> {
   if (policy === undefined) return
-  const { timeoutMs, signal } = targetOf(router, invocation)
+  const { router, timeoutMs } = target
   const connection = { ...invocation.connection, timeoutMs }
   await changePolicy(router, { type: 'user import', policy }, timeoutMs)
-  if (enablesAuth) await requireTokens({ context: backendOf(router).context, timeoutMs, signal })
+  if (enablesAuth) await requireTokens(target)
   await awaitEnforcement(router, connection)
   if (enablesAuth && !connection.isQuiet) printMessage(REQUIRES_TOKENS)
 }

@@ -6,7 +6,7 @@ import { clusterStatus } from '../../core/placement/status/cluster-status.ts'
 import { type BrokenLink, linksThatNeed } from '../../core/placement/status/last-relays.ts'
 import { Majorities } from '../../core/placement/status/majorities.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { describeUnknownNode, matchesName, resolveNodeName } from './change.ts'
 import { pollUntil } from './poll.ts'
 import { describeProblems, shortNodeNames, summarize } from './status.ts'
@@ -30,10 +30,8 @@ type Subject = string | { readonly zone: string }
 
 export async function canStop(invocation: Invocation): Promise<CommandResult> {
   const subject = subjectOf(invocation)
-  const view = await pollUntil(invocation, (polled) =>
-    obstacleOf(polled, verdictOf(polled, subject))
-  )
-  return canStopResult(view, subject)
+  const obstacleIn = (view: ClusterView) => obstacleOf(view, verdictOf(view, subject))
+  return canStopResult(await pollUntil(invocation, obstacleIn), subject)
 }
 
 function subjectOf({ args: [name], values }: Invocation): Subject {
@@ -52,14 +50,11 @@ export function canStopResult(view: ClusterView, subject: Subject): CommandResul
   const warnings = verdict.nodes
     .filter((id) => view.reports?.get(id)?.tlsProblem === 'files')
     .map((id) => `\nwarning: ${nameOf(id)} may not start again: it cannot use its TLS files`)
-  return {
-    json: () => verdict,
-    plain: () =>
-      obstacle === undefined
-        ? `yes: ${names} can stop; every partition keeps a majority${warnings.join('')}`
-        : `no: ${names} cannot stop; ${obstacle}`,
-    exitCode: verdict.canStop ? EXIT.done : EXIT.no
-  }
+  const plain =
+    obstacle === undefined
+      ? `yes: ${names} can stop; every partition keeps a majority${warnings.join('')}`
+      : `no: ${names} cannot stop; ${obstacle}`
+  return doneWith(verdict, plain, verdict.canStop)
 }
 
 function verdictOf(view: ClusterView, subject: Subject): Verdict {

@@ -22,7 +22,7 @@ import { delaysOf } from '../../core/placement/status/advice.ts'
 import { clusterStatus, settingsStatus } from '../../core/placement/status/cluster-status.ts'
 import { layoutOf, targetOf } from '../../core/placement/target.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { withRouter } from '../connection.ts'
+import { viewOf, withRouter } from '../connection.ts'
 import { printMessage, writeStdout } from '../output.ts'
 import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { MoveEstimate } from './move-estimate.ts'
@@ -34,12 +34,6 @@ type NodeChange = 'drain' | 'undrain' | 'remove'
 const POLL_INTERVAL_MS = 1_000
 /** The timeout of one status poll. It allows for an election, which a replica move can cause. */
 const POLL_TIMEOUT_MS = 30_000
-
-interface WaitOptions {
-  readonly signal: AbortSignal
-  readonly showsProgress: boolean
-  readonly isDone: (placement: PlacementStatus) => boolean
-}
 
 export async function changeNode(type: NodeChange, invocation: Invocation): Promise<CommandResult> {
   const [name = ''] = invocation.args
@@ -53,24 +47,21 @@ export async function changeNode(type: NodeChange, invocation: Invocation): Prom
 
 /** Submits a change. With `--wait`, resolves only when the resulting moves have finished. */
 export async function applyChange(
-  { values, connection, signal }: Invocation,
+  invocation: Invocation,
   buildChange: (
     view: ClusterView,
     router: RequestRouter
   ) => OperatorChange | Promise<OperatorChange>
 ): Promise<PlacementStatus> {
+  const { values, connection, signal } = invocation
   const { timeoutMs } = connection
   return await withRouter(connection, signal, async (router) => {
-    const { view } = router
-    if (view === undefined) throw new TypeError('the connected client has no cluster view')
-    const change = await buildChange(view, router)
+    const change = await buildChange(viewOf(router), router)
     const { placement } = await toPromise<PlacementStatusOutcome>(signal, (done) =>
       changeCluster(router, change, { timeoutMs }, done)
     )
     if (values.get('wait') !== true) return placement
-    const showsProgress = values.get('json') !== true
-    const isDone = (current: PlacementStatus): boolean => endsWait(change, current)
-    const last = await waitForMoves(router, placement, { signal, showsProgress, isDone })
+    const last = await waitForMoves(invocation, router, change, placement)
     if (!connection.isQuiet && last.waiting.length > 0)
       for (const blocker of describeBlockers(last.view)) printMessage(blocker)
     return last
@@ -78,13 +69,12 @@ export async function applyChange(
 }
 
 /** Waits for the moves that are under way, such as those after a join. */
-export async function wait({ values, connection, signal }: Invocation): Promise<CommandResult> {
+export async function wait(invocation: Invocation): Promise<CommandResult> {
+  const { connection, signal } = invocation
   const last = await withRouter(connection, signal, async (router) => {
     const { timeoutMs } = connection
     const { placement } = await runCall(router, { kind: 'prospect' }, { timeoutMs }, signal)
-    const isDone = (current: PlacementStatus): boolean => endsWait({ type: 'regroup' }, current)
-    const showsProgress = values.get('json') !== true
-    return waitForMoves(router, placement, { signal, showsProgress, isDone })
+    return waitForMoves(invocation, router, { type: 'regroup' }, placement)
   })
   const { length: waiting } = last.waiting
   const plain = waiting === 0 ? 'all moves have finished' : describeBlockers(last.view).join('\n')
@@ -192,27 +182,26 @@ export function isPlacementSettled({ waiting, isSettled }: PlacementStatus): boo
 /** Counts the partitions that have fewer voters than the `replicas` setting. */
 export function countUnderReplicated({ view }: PlacementStatus): number {
   const { replicas } = view.map.settings
-  const isFullyReplicated = (members: readonly { readonly voter: boolean }[]): boolean =>
-    members.filter(({ voter }) => voter).length >= replicas
   return clusterStatus(view).partitions.filter(
-    (partition) => !isFullyReplicated(partition.replicas)
+    (partition) => partition.replicas.filter(({ voter }) => voter).length < replicas
   ).length
 }
 
 async function waitForMoves(
+  { connection, signal }: Invocation,
   router: RequestRouter,
-  first: PlacementStatus,
-  { signal, showsProgress, isDone }: WaitOptions
+  change: OperatorChange,
+  first: PlacementStatus
 ): Promise<PlacementStatus> {
   const progress = new MoveProgress()
   let placement = first
   let previousLine = ''
-  while (!isDone(placement)) {
+  while (!endsWait(change, placement)) {
     const line =
       progress.describe(placement, router.clock.monotonic()) ||
       (hasLogChanges(placement.view.map) ? LOGS_CHANGING : '') ||
       (isPlacementSettled(placement) ? describeUnderReplicated(placement) : '')
-    if (showsProgress && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
+    if (!connection.isQuiet && line !== previousLine && line !== '') await writeStdout(`${line}\n`)
     previousLine = line
     await pause(POLL_INTERVAL_MS, signal)
     const options = { timeoutMs: POLL_TIMEOUT_MS }

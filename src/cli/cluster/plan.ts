@@ -1,3 +1,4 @@
+import { sum, sumOf } from '../../base/platform/sum.ts'
 import { formatRoundedSize } from '../../base/platform/units.ts'
 import type { ClusterMap, NodeRecord } from '../../base/protocol/cluster/map.ts'
 import type { OperatorChange } from '../../base/protocol/cluster/operation.ts'
@@ -19,7 +20,7 @@ import {
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'
 import { printMessage } from '../output.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { type Columns, formatTable } from '../table.ts'
 import { formatAdvice } from './advice.ts'
@@ -60,7 +61,7 @@ async function balanceChanges(
   return by === 'count' ? [set] : [set, await balanceChange(by, router, map, timeoutMs)]
 }
 
-/** Null if a node does not answer, and undefined if the cluster is too old to ask. */
+/** Null if a node does not answer. */
 export async function bytesToCopy(
   router: RequestRouter,
   { moves }: ClusterPlan,
@@ -81,7 +82,7 @@ export async function bytesToCopy(
     return groups.map((group) => (outcome.ok ? outcome.sizes.get(group) : undefined))
   })
   const sizes = (await Promise.all(answers)).flat()
-  return sizes.every((size) => size !== undefined) ? sizes.reduce((a, b) => a + b, 0) : null
+  return sizes.every((size) => size !== undefined) ? sum(sizes) : null
 }
 
 function describeBytes(bytes: number | null | undefined): string {
@@ -95,23 +96,20 @@ function parseChanges(
   values: SettingValues,
   nodes: readonly NodeRecord[]
 ): readonly OperatorChange[] {
+  const listOf = (flag: string) => (values.get(flag) ?? []) as readonly string[]
   const nodeChanges = (type: 'drain' | 'remove'): OperatorChange[] =>
-    ((values.get(type) ?? []) as readonly string[]).map((name) => {
-      return { type, node: resolveNodeName(nodes, name) }
-    })
+    listOf(type).map((name) => ({ type, node: resolveNodeName(nodes, name) }))
   const settings = PREVIEW_FLAGS.flatMap(({ flag, name }) => {
     const value = values.get(flag)
     return value === undefined ? [] : parseSetting(name, String(value), `--${name}:`)
   })
-  const weights = ((values.get('weight') ?? []) as readonly string[]).map(
-    (text): OperatorChange => {
-      const [, name, weight] = /^(.+)=(.*)$/.exec(text) ?? []
-      if (name === undefined || weight === undefined)
-        throw new InvalidOptions(`--weight: must be NODE=WEIGHT, not ${JSON.stringify(text)}`)
-      const node = resolveNodeName(nodes, name)
-      return { type: 'weight', node, weight: parseWeight('--weight', weight) }
-    }
-  )
+  const weights = listOf('weight').map((text): OperatorChange => {
+    const [, name, weight] = /^(.+)=(.*)$/.exec(text) ?? []
+    if (name === undefined || weight === undefined)
+      throw new InvalidOptions(`--weight: must be NODE=WEIGHT, not ${JSON.stringify(text)}`)
+    const node = resolveNodeName(nodes, name)
+    return { type: 'weight', node, weight: parseWeight('--weight', weight) }
+  })
   // Apply settings first, because removing a node may require a lower replication factor.
   return [
     ...(settings.length > 0
@@ -135,30 +133,28 @@ export function planResult(
   const { moves, nodes, logs } = planned
   const name = shortNames(nodes.map(({ id }) => id))
   const partitionMoves = moves.filter(({ partition }) => partition !== null)
-  const copies = moves.reduce((sum, move) => sum + copiesOf(move), 0)
+  const copies = sumOf(moves, copiesOf)
   const summary =
     partitionMoves.length === 0
       ? 'no partitions would move'
       : `${partitionMoves.length} of ${settings.partitions} partitions would move, ` +
         `in up to ${settings.movesMax} logs at a time; replicas to copy: ${copies}` +
         describeBytes(bytes)
-  return {
-    json: () => ({
-      ...planned,
-      bytes,
-      ...(logsChanging && { logsChanging }),
-      ...(delays.length > 0 && { delays })
-    }),
-    plain: () =>
-      [
-        summary,
-        ...(logsChanging ? [LOGS_CHANGING] : []),
-        ...formatAdvice('waiting', delays, name),
-        `logs: ${logs.now} now, ${logs.later} later`,
-        ...describeTwoPhase(planned),
-        formatNodes(planned, name)
-      ].join('\n')
+  const json = {
+    ...planned,
+    bytes,
+    ...(logsChanging && { logsChanging }),
+    ...(delays.length > 0 && { delays })
   }
+  const lines = [
+    summary,
+    ...(logsChanging ? [LOGS_CHANGING] : []),
+    ...formatAdvice('waiting', delays, name),
+    `logs: ${logs.now} now, ${logs.later} later`,
+    ...describeTwoPhase(planned),
+    formatNodes(planned, name)
+  ]
+  return doneWith(json, lines.join('\n'))
 }
 
 function formatNodes(

@@ -15,7 +15,7 @@ import { InvalidOptions } from '../../node/options.ts'
 import { setJoining } from '../access/joining.ts'
 import { confirm, DECLINED, isInteractive } from '../confirm.ts'
 import { permittedView, withRouter } from '../connection.ts'
-import type { CommandResult, Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { formatTable } from '../table.ts'
 import { applyChange } from './change.ts'
 
@@ -80,13 +80,10 @@ function meaningOf({ field, meaning }: SettingRow, { settings, nodes }: ClusterM
 }
 
 function settingsResult(view: ClusterView): CommandResult {
-  return {
-    json: () => ({ epoch: view.map.epoch, settings: settingsStatus(view) }),
-    plain: () =>
-      formatTable(rowsOf(settingsOf(view.map)), {
-        SETTING: ({ name }) => name,
-        VALUE: ({ type, value }) => type.format(value) || '(all)',
-        MEANS: (row) => meaningOf(row, view.map)
-      })
-  }
+  const table = formatTable(rowsOf(settingsOf(view.map)), {
+    SETTING: ({ name }) => name,
+    VALUE: ({ type, value }) => type.format(value) || '(all)',
+    MEANS: (row) => meaningOf(row, view.map)
+  })
+  return doneWith({ epoch: view.map.epoch, settings: settingsStatus(view) }, table)
 }

@@ -10,7 +10,7 @@ import { delaysOf } from '../../core/placement/status/advice.ts'
 import { clusterStatus } from '../../core/placement/status/cluster-status.ts'
 import { hostAndPort } from '../access/changes.ts'
 import { withRouter } from '../connection.ts'
-import { type CommandResult, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, EXIT, type Invocation } from '../result.ts'
 import { escapeControls, formatTable } from '../table.ts'
 import { formatAdvice } from './advice.ts'
 import { formatHistory, type HistorySummary, summarizeHistory } from './history.ts'
@@ -147,11 +147,7 @@ export function obstacleToWait(view: ClusterView): string | undefined {
 /** The exit code is 1 if any partition has no leader, or if `needsHealthy` is not met. */
 export function statusResult(summary: Summary, needsHealthy = false): CommandResult {
   const isGood = needsHealthy ? summary.state === 'healthy' : summary.state !== 'unavailable'
-  return {
-    json: () => summary,
-    plain: () => formatSummary(summary).join('\n'),
-    exitCode: isGood ? EXIT.done : EXIT.no
-  }
+  return doneWith(summary, formatSummary(summary).join('\n'), isGood)
 }
 
 const isSpare = ({ spare, state }: ClusterStatus['nodes'][number]): boolean =>
@@ -295,22 +291,19 @@ export function nodesResult(status: ClusterStatus): CommandResult {
   const name = shortNodeNames(status)
   const hasWeights = status.nodes.some(({ weight }) => weight !== undefined)
   const members = status.nodes.filter(({ state }) => state !== 'removed')
-  return {
-    json: () => ({ nodes: status.nodes }),
-    plain: () =>
-      formatTable(members, {
-        NODE: ({ id }) => name(id),
-        STATE: (node) => (isSpare(node) ? 'spare' : node.state),
-        DISK: diskStateOf,
-        ZONE: ({ zone }) => zone,
-        ...(hasWeights && { WEIGHT: ({ weight = 1 }) => weight }),
-        LEADS: ({ leads }) => leads,
-        REPLICAS: ({ replicas }) => replicas,
-        HTTP: ({ http }) => http,
-        ADDRESS: ({ addresses }) => addresses.map(withoutPeerId).join('\n'),
-        VERSION: ({ version }) => version ?? ''
-      })
-  }
+  const table = formatTable(members, {
+    NODE: ({ id }) => name(id),
+    STATE: (node) => (isSpare(node) ? 'spare' : node.state),
+    DISK: diskStateOf,
+    ZONE: ({ zone }) => zone,
+    ...(hasWeights && { WEIGHT: ({ weight = 1 }) => weight }),
+    LEADS: ({ leads }) => leads,
+    REPLICAS: ({ replicas }) => replicas,
+    HTTP: ({ http }) => http,
+    ADDRESS: ({ addresses }) => addresses.map(withoutPeerId).join('\n'),
+    VERSION: ({ version }) => version ?? ''
+  })
+  return doneWith({ nodes: status.nodes }, table)
 }
 
 function diskStateOf({ disk, stalled, slowSyncMs }: ClusterStatus['nodes'][number]): string {

@@ -13,6 +13,7 @@ import type { ConnectionSettings } from '../client-settings.ts'
 import { withClient } from '../connection.ts'
 import { parseKeyPart } from '../input.ts'
 import { writeStdout } from '../output.ts'
+import { isoTime } from '../progress.ts'
 import {
   type CommandResult,
   doneWith,
@@ -151,5 +152,3 @@ function describe(progress: CopyProgress): string {
       return unreachable(progress)
   }
 }
-
-const isoTime = (time: number): string => new Date(time).toISOString()

@@ -1,6 +1,6 @@
 import type { Policy } from '../../base/protocol/access/policy.ts'
 import { errorOf, failure, KeyMeshError } from '../../base/protocol/errors.ts'
-import { hasCode } from '../../client/calls/promises.ts'
+import { ignoring } from '../../client/calls/rejections.ts'
 import { AccessKeys, ID } from '../../interfaces/s3/access-keys.ts'
 import { openFiles } from '../../layers/files/files.ts'
 import { PREFIX_DEFAULT } from '../../layers/files/layout.ts'
@@ -81,9 +81,7 @@ export async function removeKeysOf(user: string, invocation: Invocation) {
 
 export async function list(invocation: Invocation): Promise<CommandResult> {
   // Only admins may read the policy, so others also see removed keys that were written back.
-  const policy = await fetchPolicy(invocation).catch((error: unknown): undefined => {
-    if (!hasCode(error, 'forbidden')) throw error
-  })
+  const policy = await fetchPolicy(invocation).catch(ignoring('forbidden'))
   const keys = await withKeys(invocation, (stored) => stored.list(), policy)
   const names = ['id', 'user', 'prefix', 'created'] as const
   const cells = keys.map((key) => names.map((name) => escapeControls(key[name] ?? '')))

@@ -1,5 +1,5 @@
-import { KeyMeshError } from '../../base/protocol/errors.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
+import { hasCode } from '../../client/calls/promises.ts'
 import { formatCount } from '../progress.ts'
 
 /** A question should not wait for a scan of millions of keys. */
@@ -20,8 +20,7 @@ export async function describeExistingKeys(
     for await (const _ of kv.scan({ prefix, keysOnly: true, limit: COUNTED_KEYS_MAX + 1, signal }))
       count++
   } catch (error) {
-    if (error instanceof KeyMeshError && error.code === 'unavailable')
-      return 'an unknown number of keys'
+    if (hasCode(error, 'unavailable')) return 'an unknown number of keys'
     throw error
   }
   if (count > COUNTED_KEYS_MAX) return `more than ${formatCount(COUNTED_KEYS_MAX, 'key')}`

@@ -12,13 +12,11 @@ import { readKeyAt } from '../../layers/moments/key-at-moment.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { confirm, DECLINED, isInteractive } from '../confirm.ts'
 import { withClient, withRouter } from '../connection.ts'
-import { argumentBytes, NO_PREFIX, parseKey, parseKeyPart, readStdinValue } from '../input.ts'
+import { NO_PREFIX, parseKey, parseKeyPart, readValue } from '../input.ts'
 import { momentOption } from '../moment-option.ts'
-import { type CommandResult, doneWith, EXIT, type Invocation } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { describeExistingKeys } from './existing-keys.ts'
-
-const STDIN = '-'
 
 export async function get({
   args,
@@ -56,10 +54,7 @@ export async function put({
   const [name = '', text = ''] = args
   const key = parseKey(name, values.get('base64url') === true)
   const options = { ...parseCondition(values), ...parseTtl(values) }
-  const value =
-    text === STDIN
-      ? await readStdinValue(signal)
-      : argumentBytes('VALUE', text, 'use - to read a binary value from standard input')
+  const value = await readValue(text, signal)
   const { revision } = await withClient(connection, signal, (kv, call) =>
     kv.put(key, value, { ...call, ...options })
   )
@@ -124,12 +119,6 @@ async function removeAll(call: Invocation, prefix: string): Promise<CommandResul
 }
 
 export function deleteResult(name: string, deletion: Deleted): CommandResult {
-  return {
-    json: () => deletion,
-    plain: () =>
-      deletion.existed
-        ? `deleted at revision ${deletion.revision}`
-        : `there was no key ${JSON.stringify(name)}`,
-    exitCode: deletion.existed ? EXIT.done : EXIT.no
-  }
+  if (deletion.existed) return doneWith(deletion, `deleted at revision ${deletion.revision}`)
+  return doneWith(deletion, `there was no key ${JSON.stringify(name)}`, false)
 }

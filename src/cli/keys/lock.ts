@@ -13,7 +13,13 @@ import { withClient } from '../connection.ts'
 import { ignoresHangUp } from '../hang-up.ts'
 import { argumentBytes, parseKey } from '../input.ts'
 import { printMessage } from '../output.ts'
-import { type CommandResult, EXIT, type Invocation, type StreamedResult } from '../result.ts'
+import {
+  type CommandResult,
+  doneWith,
+  EXIT,
+  type Invocation,
+  type StreamedResult
+} from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { type GroupIdentity, ProcessGroup, spawnGroup } from './process-group.ts'
 
@@ -67,15 +73,13 @@ export async function lock({
 }
 
 function statusResult(status: LockStatus): CommandResult {
-  const plain = (): string => {
-    if (!status.held) return 'free'
-    const { owner, token, expiresIn, holders, waiters, limit } = status
-    const name = owner === '' ? 'an unnamed client' : JSON.stringify(owner)
-    const places = limit === undefined ? '' : ` of ${limit}`
-    const counts = `holders: ${holders}${places}, waiting: ${waiters}`
-    return `held by ${name} with token ${token}, expires in ${expiresIn} ms; ${counts}`
-  }
-  return { json: () => status, plain, exitCode: status.held ? EXIT.done : EXIT.no }
+  if (!status.held) return doneWith(status, 'free', false)
+  const { owner, token, expiresIn, holders, waiters, limit } = status
+  const name = owner === '' ? 'an unnamed client' : JSON.stringify(owner)
+  const places = limit === undefined ? '' : ` of ${limit}`
+  const counts = `holders: ${holders}${places}, waiting: ${waiters}`
+  const plain = `held by ${name} with token ${token}, expires in ${expiresIn} ms; ${counts}`
+  return doneWith(status, plain)
 }
 
 function parseValue(values: SettingValues, { shared }: LockOptions): Uint8Array | undefined {

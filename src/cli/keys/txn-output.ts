@@ -8,7 +8,7 @@ import type {
   TransactionStep
 } from '../../client/operations/transactions/transaction-steps.ts'
 import { jsonOutcome, type TransactionState } from '../../interfaces/http/transaction-json.ts'
-import { type CommandResult, EXIT } from '../result.ts'
+import { type CommandResult, doneWith, EXIT } from '../result.ts'
 import { type Columns, formatCell, formatTable } from '../table.ts'
 
 interface Row {
@@ -37,15 +37,9 @@ export function transactionResult(
   const json = jsonOutcome(outcome)
   if (json === undefined)
     throw errorOf(failure('internal', 'the cluster returned an unexpected result type', 'unknown'))
-  return {
-    json: () => json,
-    plain: () =>
-      [
-        formatHeadline(request, outcome, formatKey),
-        ...formatSteps(request, outcome, formatKey)
-      ].join('\n'),
-    exitCode: outcome.committed ? EXIT.done : EXIT.no
-  }
+  const headline = formatHeadline(request, outcome, formatKey)
+  const lines = [headline, ...formatSteps(request, outcome, formatKey)]
+  return doneWith(json, lines.join('\n'), outcome.committed)
 }
 
 export function transactionStateResult(id: string, state: TransactionState): CommandResult {

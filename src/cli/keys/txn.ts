@@ -6,6 +6,7 @@ import {
   type TransactionRef
 } from '../../base/protocol/commit/transaction.ts'
 import { errorOf, type Failure, failure, UnknownOutcomeError } from '../../base/protocol/errors.ts'
+import { toPromise } from '../../client/calls/promises.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
 import type {
   TransactionOutcome,
@@ -112,20 +113,14 @@ async function queryState(
 }
 
 /** Unlike `toPromise`, also resolves with a failed outcome, which carries the transaction id. */
-function awaitOutcome<O>(
+async function awaitOutcome<O>(
   signal: AbortSignal,
   start: (done: (outcome: O) => void) => Cancel
 ): Promise<O> {
-  signal.throwIfAborted()
-  return new Promise((resolve) => {
-    let cancel: Cancel | undefined
-    const onAbort = (): void => cancel?.()
-    signal.addEventListener('abort', onAbort, { once: true })
-    cancel = start((outcome) => {
-      signal.removeEventListener('abort', onAbort)
-      resolve(outcome)
-    })
-  })
+  const { outcome } = await toPromise<{ ok: true; outcome: O }>(signal, (done) =>
+    start((outcome) => done({ ok: true, outcome }))
+  )
+  return outcome
 }
 
 function toError(reason: Failure, id: TransactionRef | undefined, signal: AbortSignal): unknown {

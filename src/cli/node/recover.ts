@@ -8,7 +8,7 @@ import { NODE_DEFAULTS } from '../../core/runtime/limits.ts'
 import { UnusableData } from '../../core/runtime/unusable-data.ts'
 import { LogCorrupt, StoreDamaged, StoreNewer } from '../../core/storage/errors.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { type CommandResult, EXIT } from '../result.ts'
+import { type CommandResult, doneWith } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { type Columns, formatTable } from '../table.ts'
 import { keepCluster, restoreImages } from './edit-nodes.ts'
@@ -152,11 +152,8 @@ export function recoveryResult(
   now = Date.now()
 ): CommandResult {
   const isRefused = needsConsent(report) && !acceptsLoss
-  return {
-    json: () => report,
-    plain: () => [...formatReport(report, now), ...nextSteps(report, isRefused)].join('\n'),
-    exitCode: isRefused ? EXIT.no : EXIT.done
-  }
+  const lines = [...formatReport(report, now), ...nextSteps(report, isRefused)]
+  return doneWith(report, lines.join('\n'), !isRefused)
 }
 
 function formatReport(report: Report, now: number): readonly string[] {

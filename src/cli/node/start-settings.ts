@@ -194,6 +194,16 @@ export const START_SETTINGS: readonly Setting[] = Object.values(START_SECTIONS).
  */
 const START_TIMEOUT_MS = 120_000
 
+/** The settings that are options of a node under the same name. */
+const SAME_NAMED = [
+  ...(['data', 'listen', 'announce', 'clientListen', 'clientAnnounce', 'zone'] as const),
+  ...(['bootstrap', 'expect', 'replicas', 'partitions'] as const),
+  ...(['tlsCert', 'tlsKey', 'tlsClientCa', 'insecure'] as const),
+  ...(['audit', 'auditReads', 'auditWrites', 'auditHashKeys', 'auditRequired'] as const),
+  ...(['scrubInterval', 'slowMs', 'redisScriptMs'] as const),
+  ...LISTENER_NAMES
+] satisfies (keyof NodeOptions)[]
+
 interface StartSettings {
   readonly node: NodeOptions
   readonly logLevel: LogLevel
@@ -223,43 +233,18 @@ function readHttpToken(file: string | undefined, sources: Sources): NodeOptions[
 
 /** Builds the options of the node, and reads its key and token files. Throws InvalidOptions. */
 export function startSettings(values: SettingValues, sources: Sources): StartSettings {
-  const text = (name: string): string | undefined => values.get(name) as string | undefined
-  const items = (name: string) => values.get(name) as readonly string[] | undefined
-  const number = (name: string) => values.get(name) as number | undefined
-  const isSet = (name: string) => values.get(name) as boolean | undefined
-  const token = readHttpToken(text('httpTokenFile'), sources)
-  const listeners = LISTENER_NAMES.filter((name) => text(name) !== undefined)
+  const token = readHttpToken(values.get('httpTokenFile') as string | undefined, sources)
+  const given = SAME_NAMED.filter((name) => values.has(name))
   const node: NodeOptions = {
-    data: text('data') ?? NODE_DEFAULTS.data,
-    ...optional('listen', items('listen')),
-    ...optional('announce', items('announce')),
-    ...optional('seeds', items('seed')),
-    ...optional('bootstrap', values.get('bootstrap') as NodeOptions['bootstrap']),
-    ...optional('expect', number('expect')),
-    ...optional('replicas', number('replicas')),
-    ...optional('partitions', number('partitions')),
-    ...Object.fromEntries(listeners.map((name) => [name, text(name)])),
+    data: NODE_DEFAULTS.data,
+    ...Object.fromEntries(given.map((name) => [name, values.get(name)])),
+    ...optional('seeds', values.get('seed') as readonly string[] | undefined),
+    ...optional('allowOrigins', values.get('allowOrigin') as readonly string[] | undefined),
     ...optional('httpToken', token),
-    ...(isSet('noUi') ? { ui: false } : {}),
-    ...(isSet('noMonitorMetrics') ? { monitorMetrics: false } : {}),
-    ...optional('allowOrigins', items('allowOrigin')),
-    ...optional('tlsCert', text('tlsCert')),
-    ...optional('tlsKey', text('tlsKey')),
-    ...optional('tlsClientCa', text('tlsClientCa')),
+    ...(values.get('noUi') ? { ui: false } : {}),
+    ...(values.get('noMonitorMetrics') ? { monitorMetrics: false } : {}),
     ...s3Settings(values),
-    ...optional('zone', text('zone')),
-    ...optional('clientListen', items('clientListen')),
-    ...optional('clientAnnounce', items('clientAnnounce')),
-    ...optional('audit', text('audit')),
-    ...optional('auditReads', isSet('auditReads')),
-    ...optional('auditWrites', isSet('auditWrites')),
-    ...optional('auditHashKeys', isSet('auditHashKeys')),
-    ...optional('auditRequired', isSet('auditRequired')),
-    ...optional('scrubInterval', number('scrubInterval')),
-    ...optional('slowMs', number('slowMs')),
-    ...optional('redisScriptMs', number('redisScriptMs')),
-    ...optional('clusterKey', readClusterKey(values, sources)),
-    ...optional('insecure', values.get('insecure') as boolean | undefined)
+    ...optional('clusterKey', readClusterKey(values, sources))
   }
   return { node, ...processSettings(values) }
 }

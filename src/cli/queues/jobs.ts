@@ -5,7 +5,7 @@ import type { DeadLetter, Queue } from '../../layers/queue/api.ts'
 import { escapeId, unescapeId } from '../../layers/queue/job-id.ts'
 import { queue } from '../../layers/queue/queue.ts'
 import { withClient } from '../connection.ts'
-import { argumentBytes, readStdinValue } from '../input.ts'
+import { readValue } from '../input.ts'
 import { formatCount } from '../progress.ts'
 import { type CommandResult, doneWith, type Invocation, type StreamedResult } from '../result.ts'
 import { jsonList, lines, printItems } from '../streamed-output.ts'
@@ -23,16 +23,9 @@ function withQueue<T>(
 }
 
 export async function add(invocation: Invocation): Promise<CommandResult> {
-  const {
-    args: [, text = ''],
-    values,
-    signal
-  } = invocation
+  const { args, values, signal } = invocation
   const delay = (values.get('delay') as number | undefined) ?? 0
-  const value =
-    text === '-'
-      ? await readStdinValue(signal)
-      : argumentBytes('VALUE', text, 'use - to read a binary value from standard input')
+  const value = await readValue(args[1] ?? '', signal)
   const key = values.get('key') as string | undefined
   const rerun = values.get('rerun') === true
   const id = await withQueue(invocation, (jobs, call) =>

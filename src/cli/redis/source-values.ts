@@ -16,6 +16,12 @@ const STRING_PAGE_BYTES = 1024 * 1024
 /** A command without its key. The name may include a subcommand. */
 export type Write = readonly [name: string, ...args: ByteString[]]
 
+/** These two commands create a stream without entries. */
+export const EMPTY_STREAM: readonly Write[] = [
+  ['xgroup create', '', '0', 'mkstream'],
+  ['xgroup destroy', '']
+]
+
 type Source = Pick<SourceConnection, 'call'>
 
 /** What an import knows about expiring hash fields. */
@@ -150,9 +156,7 @@ async function* byId<Row extends readonly [string, ...SourceReply[]]>(
 const toInfo = (items: readonly ByteString[]): Info => Object.fromEntries(pairsOf(items))
 
 async function* readStream(source: Source, key: ByteString): AsyncGenerator<Write> {
-  // These two commands create a stream without entries.
-  yield ['xgroup create', '', '0', 'mkstream']
-  yield ['xgroup destroy', '']
+  yield* EMPTY_STREAM
   const entries = byId<[string, ByteString[]]>((id) =>
     source.call('xrange', key, id, '+', 'count', PAGE_ELEMENTS)
   )

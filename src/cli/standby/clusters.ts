@@ -60,8 +60,6 @@ export async function requireConsent(invocation: Invocation, effect: string): Pr
     throw refusal('that was not confirmed')
 }
 
-export const isoTime = (time: number): string => new Date(time).toISOString()
-
 /** Operators know a cluster by its address rather than by its id. */
 export function nameOf({ values }: Invocation, flag: 'seed' | 'from', cluster: Cluster): string {
   const addresses = values.get(flag) as readonly string[] | undefined

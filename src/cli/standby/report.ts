@@ -2,10 +2,9 @@ import { unreachable } from '../../base/platform/assert.ts'
 import type { Progress } from '../../layers/sealed-cluster/align.ts'
 import type { FollowEvent } from '../../layers/standby/follow.ts'
 import { printMessage } from '../output.ts'
-import { formatProgress } from '../progress.ts'
+import { formatProgress, isoTime } from '../progress.ts'
 import type { Invocation } from '../result.ts'
 import { escapeControls } from '../table.ts'
-import { isoTime } from './clusters.ts'
 
 const REPEAT_MS = {
   progress: 5_000,

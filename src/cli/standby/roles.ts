@@ -8,8 +8,9 @@ import { partitionsOf } from '../../layers/moments/cluster.ts'
 import { readRole } from '../../layers/moments/seals.ts'
 import { type Promoted, promote } from '../../layers/sealed-cluster/promote.ts'
 import { switchRoles } from '../../layers/standby/switch-roles.ts'
+import { isoTime } from '../progress.ts'
 import { type CommandResult, doneWith, type Invocation } from '../result.ts'
-import { isoTime, nameOf, requireConsent, withBoth, withCluster } from './clusters.ts'
+import { nameOf, requireConsent, withBoth, withCluster } from './clusters.ts'
 import { noticesOf } from './report.ts'
 
 export async function promoteCommand(invocation: Invocation): Promise<CommandResult> {

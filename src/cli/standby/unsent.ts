@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs'
 import { utf8 } from '../../base/protocol/bytes.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
-import { hasCode } from '../../client/calls/promises.ts'
+import { ignoring } from '../../client/calls/rejections.ts'
 import { formatMomentCursor } from '../../client/operations/moments/moment-cursor.ts'
 import { createBackup } from '../../layers/backup-files/create.ts'
 import { bytesClient } from '../../layers/moments/bytes-client.ts'
@@ -11,9 +11,8 @@ import { isCopied } from '../../layers/moments/record-kinds.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { isStandardOutput, withOutput } from '../data-files/output-file.ts'
 import { formatBatch } from '../keys/watch-output.ts'
-import { formatCount } from '../progress.ts'
+import { formatCount, isoTime } from '../progress.ts'
 import type { Invocation } from '../result.ts'
-import { isoTime } from './clusters.ts'
 import type { UserDifference } from './unsent-users.ts'
 
 interface Unsent {
@@ -56,9 +55,7 @@ export async function saveUnsent(
   stamp: Stamp | undefined
 ): Promise<Unsent> {
   const { context, signal } = cluster
-  const listed = await listChanges(cluster, stamp, file).catch((error: unknown) => {
-    if (!hasCode(error, 'compacted')) throw error
-  })
+  const listed = await listChanges(cluster, stamp, file).catch(ignoring('compacted'))
   if (listed && !listed.hasRedisKeys) return { changes: listed.changes, file, backup: undefined }
   const [map, backup] = [mapOf(cluster), file + BACKUP_SUFFIX]
   const options = { ...cutOfAll(cluster), cluster: map.clusterId, map, signal }
@@ -78,12 +75,7 @@ async function listChanges(cluster: Cluster, since: Stamp | undefined, file: str
   const upTo = await recordedPresentOf(cluster)
   if (since === undefined || upTo === undefined || upTo < since) return undefined
   const cursorOf = (stamp: Stamp): string => formatMomentCursor(mapOf(cluster), stamp)
-  const range = {
-    prefix: '',
-    from: cursorOf(since),
-    until: cursorOf(upTo),
-    ...(signal && { signal })
-  }
+  const range = { prefix: '', from: cursorOf(since), until: cursorOf(upTo), signal }
   return await withOutput(file, async (write) => {
     let [changes, hasRedisKeys] = [0, false]
     for await (const batch of bytesClient(context, timeoutMs).changes(range)) {

@@ -1,9 +1,9 @@
 import { shiftFieldExpiries } from '../../interfaces/redis/engine/values/expiry-header.ts'
 import { verify } from '../../layers/standby/verify.ts'
-import { formatCount, withProgress } from '../progress.ts'
+import { formatCount, isoTime, withProgress } from '../progress.ts'
 import { type CommandResult, doneWith, type Invocation } from '../result.ts'
 import { formatBytes } from '../table.ts'
-import { isoTime, withBoth } from './clusters.ts'
+import { withBoth } from './clusters.ts'
 
 export async function verifyCommand(invocation: Invocation): Promise<CommandResult> {
   const { cursor, keys, differences, examples, haveSameUsers } = await withBoth(

@@ -1,14 +1,15 @@
 import { concatBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
 import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
 import { loadHash } from '../../base/protocol/keys/partitioning.ts'
-import { backendOf } from '../../client/keymesh.ts'
+import { createCallContext } from '../../client/operations/call-context.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import { redisKeyOf } from '../../client/redis/key-layout.ts'
 import { RemoteRedis } from '../../client/redis/remote-call.ts'
 import type { RequestRouter } from '../../client/routing/request-router.ts'
 import { RedisPlacements } from '../../layers/loading/redis-placements.ts'
+import { bytesClient } from '../../layers/moments/bytes-client.ts'
 import { InvalidOptions } from '../../node/options.ts'
-import { clientOn, withRouter } from '../connection.ts'
+import { withRouter } from '../connection.ts'
 import { InputFiles } from '../data-files/input-files.ts'
 import { incomplete } from '../incomplete.ts'
 import { parseKeyPart } from '../input.ts'
@@ -92,17 +93,12 @@ async function write(
 ): Promise<number> {
   const { stores } = reader
   await using files = new InputFiles(signal)
-  await withProgress(
-    { label: 'checking stores', isQuiet: isQuiet || !stores.mayExist },
-    (progress) =>
-      stores.check(
-        { kv: clientOn(router, timeoutMs), call: { signal } },
-        files,
-        reader.records(progress)
-      )
-  )
+  const context = createCallContext(router)
+  const cluster = { kv: bytesClient(context, timeoutMs), call: { signal } }
+  const display = { label: 'checking stores', isQuiet: isQuiet || !stores.mayExist }
+  await withProgress(display, (progress) => stores.check(cluster, files, reader.records(progress)))
   for (const warning of await reader.placements.apply(router, timeoutMs)) printMessage(warning)
-  const writer = { context: backendOf(router).context, remote: new RemoteRedis(router), timeoutMs }
+  const writer = { context, remote: new RemoteRedis(router), timeoutMs }
   return await withProgress({ label: 'importing', isQuiet }, async (progress) => {
     await writeAll(stores.without(reader.records(progress)), writer)
     return await stores.write()

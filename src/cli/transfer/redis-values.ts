@@ -3,7 +3,7 @@ import { findJsonError } from '../../base/protocol/encoding/json-syntax.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import { type RedisKey, redisKeyOf } from '../../client/redis/key-layout.ts'
 import type { ByteString } from '../../client/redis/reply.ts'
-import type { Write } from '../redis/source-values.ts'
+import { EMPTY_STREAM, type Write } from '../redis/source-values.ts'
 import { parseExactly } from './json.ts'
 import { type KeyRecord, quote, type Row, refuse } from './record.ts'
 
@@ -17,11 +17,6 @@ export interface RedisWrites {
 const SCORE = /^[+-]?((\d+\.?\d*|\.\d+)(e[+-]?\d+)?|inf)$/i
 const STREAM_ID = /^\d+(-\d+)?$/
 const STRING_PART = /.{1,1000000}/gs
-/** These two commands create a stream without entries. */
-const EMPTY_STREAM: readonly Write[] = [
-  ['xgroup create', '', '0', 'mkstream'],
-  ['xgroup destroy', '']
-]
 
 const COLLECTIONS = {
   list: (json) => itemsOf(json).map((item) => ['rpush', textOf(item)]),

@@ -3,14 +3,12 @@ import { unreachable } from '../../../base/platform/assert.ts'
 import { clockOffsetOf, dateOfMoment } from '../../../base/protocol/history/dates.ts'
 import { type Stamp, timeOfStamp } from '../../../base/protocol/history/stamp.ts'
 import { RECENT_MS } from '../../../base/protocol/timing.ts'
-import { backendOf } from '../../../client/keymesh.ts'
 import { Archive } from '../../../layers/archive/archive.ts'
 import { BATCH_MS } from '../../../layers/archive/step-batches.ts'
 import { type ArchiveEvent, ArchiveWriter, type GapCause } from '../../../layers/archive/writer.ts'
 import { type Cluster, mapOf } from '../../../layers/moments/cluster.ts'
 import { requireWholeAt } from '../../../layers/moments/whole-moment.ts'
 import { InvalidOptions } from '../../../node/options.ts'
-import { withRouter } from '../../connection.ts'
 import { sinkFor } from '../../log-sink.ts'
 import { printMessage } from '../../output.ts'
 import { formatCount } from '../../progress.ts'
@@ -18,7 +16,7 @@ import { type Invocation, STREAMED, type StreamedResult } from '../../result.ts'
 import { kebab } from '../../settings.ts'
 import { recordBackup } from '../record.ts'
 import { reportJson, reportLine } from '../report.ts'
-import { targetOf } from '../target.ts'
+import { withTarget } from '../target.ts'
 import { openStore } from './location.ts'
 
 const UNSUPPORTED = ['every', 'since', 'at', 'prefix', 'table', 'folder', 'file', 'base64url']
@@ -33,7 +31,7 @@ const GAP_CAUSES: Readonly<Record<GapCause, string>> = {
 
 /** `keymesh backup --follow ARCHIVE`: runs until a signal arrives. */
 export async function follow(invocation: Invocation): Promise<StreamedResult> {
-  const { args, connection, signal } = invocation
+  const { args, signal } = invocation
   const options = readOptions(invocation)
   // The store outlasts the signal, to take the changes that have already arrived.
   const late = new AbortController()
@@ -41,9 +39,7 @@ export async function follow(invocation: Invocation): Promise<StreamedResult> {
   setMaxListeners(0, late.signal)
   const archive = new Archive(await openStore(args[0] ?? '', late.signal))
   try {
-    return await withRouter(connection, signal, (router) => {
-      const { context } = backendOf(router)
-      const source = { context, timeoutMs: targetOf(router, invocation).timeoutMs, signal }
+    return await withTarget(invocation, (source) => {
       const report = new Report(invocation, source)
       const onEvent = (event: ArchiveEvent): void => report.add(event)
       return new ArchiveWriter(source, archive, { ...options, onEvent }).run()

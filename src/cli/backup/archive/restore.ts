@@ -1,4 +1,3 @@
-import { backendOf } from '../../../client/keymesh.ts'
 import { parseTypedTime } from '../../../client/keys/typed-time.ts'
 import type { At } from '../../../client/operations/moments/moment-cursor.ts'
 import { shiftFieldExpiries } from '../../../interfaces/redis/engine/values/expiry-header.ts'
@@ -10,13 +9,12 @@ import { type Cluster, refusal } from '../../../layers/moments/cluster.ts'
 import { beginStandby } from '../../../layers/sealed-cluster/begin.ts'
 import { promote } from '../../../layers/sealed-cluster/promote.ts'
 import { InvalidOptions } from '../../../node/options.ts'
-import { withRouter } from '../../connection.ts'
 import { incomplete } from '../../incomplete.ts'
 import { printMessage } from '../../output.ts'
 import { formatCount, withProgress } from '../../progress.ts'
 import { type CommandResult, doneWith, type Invocation } from '../../result.ts'
 import { kebab } from '../../settings.ts'
-import { targetOf } from '../target.ts'
+import { withTarget } from '../target.ts'
 import { planAccess, restoreAccess } from '../users.ts'
 import { isUrl, openStore } from './location.ts'
 import { ReadCache } from './read-cache.ts'
@@ -37,10 +35,7 @@ export async function restoreArchive(invocation: Invocation): Promise<CommandRes
   const store = await openStore(args[0] ?? '', signal)
   await using cache = isUrl(store.location) ? new ReadCache(store) : undefined
   const listing = await listArchive(new Archive(store, cache), printMessage)
-  return await withRouter(connection, signal, async (router) => {
-    const { context } = backendOf(router)
-    const { timeoutMs } = targetOf(router, invocation)
-    const target = { context, timeoutMs, signal }
+  return await withTarget(invocation, async (target) => {
     const earlier = await checkTarget(target, listing.cluster, values)
     const wanted = at ?? (earlier && cursorIn(listing, earlier.stamp))
     let total = 0
@@ -55,18 +50,16 @@ export async function restoreArchive(invocation: Invocation): Promise<CommandRes
         `--with-users: ${listing.archive.location} was written without users`
       )
     const saved = { source: listing.cluster, encoded: plan.users, isLatest: plan.hasLatestUsers }
-    const access = await planAccess(router, invocation, saved)
+    const access = await planAccess(target, invocation, saved)
     if (earlier === undefined) await restoreKeys(target, plan, total, invocation)
     else if (earlier.stamp === plan.stamp) await promote(target, { epoch: earlier.epoch })
     else {
       const moment = describeMoment(listing, earlier.stamp)
       throw refusal(`${NOT_EMPTY}; they are from ${moment}. To finish that restore, omit --at`)
     }
-    try {
-      await restoreAccess(router, invocation, access)
-    } catch (error) {
+    await restoreAccess(target, invocation, access).catch((error: unknown) => {
       throw incomplete('restore', error, signal, USERS_REMEDY)
-    }
+    })
     return resultOf(plan, at, earlier !== undefined, access.hasUsers)
   })
 }
