@@ -46,9 +46,8 @@ class Collector {
   readonly #source: Cluster
   readonly #steps: AsyncIterator<Step>
   #seen: Seen
-  #arrived: Step | undefined
-  #isReading = false
-  #wake: () => void = () => {}
+  /** A read that outlasts its batch continues for the next one. */
+  #reading: Promise<Step | undefined> | undefined
 
   constructor(source: Cluster, steps: AsyncIterator<Step>, seen: Seen) {
     this.#source = source
@@ -60,12 +59,13 @@ class Collector {
     const encoder = new StepEncoder()
     let last: Step | undefined
     let isDue = false
+    const due = Promise.withResolvers<undefined>()
     const cancel = this.#source.context.timers.after(BATCH_MS, () => {
       isDue = true
-      this.#wake()
+      due.resolve(undefined)
     })
     while (!isDue && !last?.isPartial && encoder.bytes < BATCH_BYTES) {
-      const step = await this.#next()
+      const step = await this.#next(due.promise)
       if (step === undefined) break
       if (hasChanges(step) || step.isPartial) encoder.add(step)
       this.#seen = seenAfter(this.#seen, step)
@@ -91,26 +91,15 @@ class Collector {
   }
 
   /** Returns undefined after a failure, or if the batch is due first. */
-  async #next(): Promise<Step | undefined> {
-    if (this.#arrived === undefined && this.failure === undefined) {
-      await new Promise<void>((resolve) => {
-        this.#wake = resolve
-        if (!this.#isReading) void this.#read()
-      })
-    }
-    const step = this.#arrived
-    this.#arrived = undefined
+  async #next(due?: Promise<undefined>): Promise<Step | undefined> {
+    this.#reading ??= this.#steps.next().then(
+      ({ value }) => value,
+      (error: unknown) => {
+        this.failure = { error }
+      }
+    )
+    const step = await (due ? Promise.race([this.#reading, due]) : this.#reading)
+    if (step !== undefined) this.#reading = undefined
     return step
-  }
-
-  async #read(): Promise<void> {
-    this.#isReading = true
-    try {
-      this.#arrived = (await this.#steps.next()).value
-    } catch (error) {
-      this.failure = { error }
-    }
-    this.#isReading = false
-    this.#wake()
   }
 }

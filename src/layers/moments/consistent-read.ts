@@ -7,7 +7,6 @@ import { settingOf } from '../../base/protocol/settings/values.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
 import { internalsOf } from '../../client/calls/internals.ts'
 import { hasCode, isTemporary, runOperation } from '../../client/calls/promises.ts'
-import type { CallContext } from '../../client/operations/call-context.ts'
 import { fetchRange } from '../../client/operations/moments/history-range.ts'
 import type { At } from '../../client/operations/moments/moment-cursor.ts'
 import { MomentReader } from '../../client/operations/moments/moment-reader.ts'
@@ -17,7 +16,7 @@ import {
   type StreamQuery
 } from '../../client/operations/scans/scan.ts'
 import { type Attempt, attemptOf } from '../../client/transactions/transaction-attempt.ts'
-import { momentOf } from './cluster.ts'
+import { type Cluster, momentOf } from './cluster.ts'
 import type { Batches } from './merge.ts'
 import { type OpenCut, withCuts } from './open-cuts.ts'
 import { isStandby } from './read-seal.ts'
@@ -48,11 +47,9 @@ export interface ConsistentRead<L, R> {
   use(loaded: L, view: View): Promise<R>
 }
 
-interface Job<L> extends ConsistentRead<L, unknown> {
+interface Job<L> extends ConsistentRead<L, unknown>, Cluster {
   readonly kv: KeyMesh<Uint8Array>
-  readonly context: CallContext
   readonly map: ClusterMap
-  readonly timeoutMs: number
   readonly openCut: OpenCut
 }
 
@@ -145,7 +142,7 @@ function loadInTransaction<L>({ kv, load, timeoutMs, signal }: Job<L>): Promise<
       const view = viewOf(attemptOf(tx))
       return [await load(view), view] as const
     },
-    { timeout: timeoutMs, ...(signal && { signal }) }
+    { timeout: timeoutMs, signal }
   )
 }
 
