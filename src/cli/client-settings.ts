@@ -6,7 +6,6 @@ import {
   flag,
   list,
   path,
-  readClusterKey,
   readSecretSetting,
   type Setting,
   type SettingValues,
@@ -87,7 +86,7 @@ export function readConnectionSettings(
   const file = (name: string) => values.get(name) as string | undefined
   return {
     seeds: values.get('seed') as readonly string[] | undefined,
-    clusterKey: token === undefined ? readClusterKey(values, sources) : undefined,
+    clusterKey: token === undefined ? readSecretSetting('clusterKey', values, sources) : undefined,
     token,
     tls: { ca: file('ca'), cert: file('clientCert'), key: file('clientKey') },
     timeoutMs,

@@ -233,10 +233,6 @@ function readConfigFile(
   return new Map(Object.entries(value))
 }
 
-export function readClusterKey(values: SettingValues, sources: Sources): string | undefined {
-  return readSecretSetting('clusterKey', values, sources)
-}
-
 /**
  * Reads a secret from its file or its environment variable; the flag for the file takes precedence.
  * There is no flag for the secret itself, because `ps` would show it.

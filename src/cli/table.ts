@@ -86,6 +86,8 @@ export function formatKey(key: Uint8Array, isTerminal = process.stdout.isTTY ===
   return escapeControls(tuple)
 }
 
+export const base64url = (key: Uint8Array): string => Buffer.from(key).toString('base64url')
+
 /** Returns undefined unless the cbor codec has written the bytes. */
 export function formatCbor(bytes: Uint8Array): string | undefined {
   const text = displayCbor(bytes, 'line')

@@ -1,4 +1,3 @@
-import { Buffer } from 'node:buffer'
 import { compareBytes } from '../../base/protocol/bytes.ts'
 import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import type { Consistency } from '../../client/api/api.ts'
@@ -9,10 +8,10 @@ import { InvalidOptions } from '../../node/options.ts'
 import { withClient } from '../connection.ts'
 import { NO_PREFIX, parseKeyPart } from '../input.ts'
 import { momentOption } from '../moment-option.ts'
-import type { CommandResult, Invocation, StreamedResult } from '../result.ts'
+import { type CommandResult, doneWith, type Invocation, type StreamedResult } from '../result.ts'
 import type { SettingValues } from '../settings.ts'
 import { jsonList, type ListFormat, lines, printItems } from '../streamed-output.ts'
-import { formatBytes, formatKey } from '../table.ts'
+import { base64url, formatBytes, formatKey } from '../table.ts'
 
 type ScanItem = Entry<Uint8Array> | KeyEntry
 type ByteRange = { [Bound in keyof Range]?: Uint8Array }
@@ -64,7 +63,7 @@ async function count(invocation: Invocation, range: ByteRange): Promise<CommandR
   if (values.has('limit') || values.get('reverse') === true || values.get('keysOnly') === true)
     throw new InvalidOptions('--count cannot be combined with --limit, --reverse or --keys-only')
   const total = await withKeys(invocation, range, (keys, options) => keys.count(options))
-  return { json: () => ({ count: total }), plain: () => String(total) }
+  return doneWith({ count: total }, String(total))
 }
 
 function jsonFormat(isBase64url: boolean): ListFormat<ScanItem> {
@@ -82,10 +81,6 @@ function textFormat(isBase64url: boolean): ListFormat<ScanItem> {
     const key = isBase64url ? base64url(item.keyBytes) : formatKey(item.keyBytes)
     return 'value' in item ? `${key}\t${formatBytes(item.value)}` : key
   })
-}
-
-function base64url(bytes: Uint8Array): string {
-  return Buffer.from(bytes).toString('base64url')
 }
 
 function startScan(

@@ -160,19 +160,11 @@ class LineParser {
   }
 
   #revision(): number {
-    const word = this.#word('R')
-    const revision = /^\d{1,16}$/.test(word) ? Number(word) : Number.NaN
-    return Number.isSafeInteger(revision)
-      ? revision
-      : this.fail(`the revision must be an integer of 0 or more, not ${word}`)
+    return this.#number('R', /^\d{1,16}$/, 'the revision must be an integer of 0 or more')
   }
 
   #token(): number {
-    const word = this.#word('TOKEN')
-    const token = /^\d{1,16}$/.test(word) ? Number(word) : 0
-    return Number.isSafeInteger(token) && token > 0
-      ? token
-      : this.fail(`the token must be a positive integer, not ${word}`)
+    return this.#number('TOKEN', /^(?!0+$)\d{1,16}$/, 'the token must be a positive integer')
   }
 
   #increment(): Increment {
@@ -193,11 +185,13 @@ class LineParser {
   }
 
   #integer(what: string): number {
+    return this.#number(what, /^[+-]?\d{1,16}$/, `${what} must be a safe integer`)
+  }
+
+  #number(what: string, syntax: RegExp, rule: string): number {
     const word = this.#word(what)
-    const integer = /^[+-]?\d{1,16}$/.test(word) ? Number(word) : Number.NaN
-    return Number.isSafeInteger(integer)
-      ? integer
-      : this.fail(`${what} must be a safe integer, not ${word}`)
+    if (syntax.test(word) && Number.isSafeInteger(Number(word))) return Number(word)
+    return this.fail(`${rule}, not ${word}`)
   }
 }
 

@@ -1,4 +1,3 @@
-import { Buffer } from 'node:buffer'
 import { type Check, formatTransactionId } from '../../base/protocol/commit/transaction.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type {
@@ -9,7 +8,7 @@ import type {
 } from '../../client/operations/transactions/transaction-steps.ts'
 import { jsonOutcome, type TransactionState } from '../../interfaces/http/transaction-json.ts'
 import { type CommandResult, doneWith, EXIT } from '../result.ts'
-import { type Columns, formatCell, formatTable } from '../table.ts'
+import { base64url, type Columns, formatCell, formatTable } from '../table.ts'
 
 interface Row {
   readonly step: TransactionStep
@@ -31,9 +30,7 @@ export function transactionResult(
   outcome: TransactionOutcome & { ok: true },
   isBase64url = false
 ): CommandResult {
-  const formatKey: KeyFormatter = isBase64url
-    ? (key) => Buffer.from(key).toString('base64url')
-    : formatCell
+  const formatKey: KeyFormatter = isBase64url ? base64url : formatCell
   const json = jsonOutcome(outcome)
   if (json === undefined)
     throw errorOf(failure('internal', 'the cluster returned an unexpected result type', 'unknown'))

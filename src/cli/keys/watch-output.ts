@@ -1,9 +1,8 @@
-import { Buffer } from 'node:buffer'
 import type { ChangeBatch, KeyMetadata } from '../../client/api/changes-api.ts'
 import type { KeyEvent, WatchEvent } from '../../client/api/watch-api.ts'
 import { changeJson, type PrintedChange } from '../../interfaces/http/change-json.ts'
 import { CHUNK_CHARACTERS } from '../streamed-output.ts'
-import { formatBytes, formatKey } from '../table.ts'
+import { base64url, formatBytes, formatKey } from '../table.ts'
 
 interface Format {
   readonly isJson: boolean
@@ -52,7 +51,7 @@ function jsonOf(event: Change, { isBase64url }: Format): object {
 
 function plainLine(event: Change, { isBase64url, hasTimes }: Format): string {
   const { key, value, expired, time, previous, previousLost } = changeOf(event)
-  const name = isBase64url ? Buffer.from(key).toString('base64url') : formatKey(key)
+  const name = isBase64url ? base64url(key) : formatKey(key)
   const fields = [expired ? 'expired' : event.type, name]
   if (hasTimes) fields.unshift(time === undefined ? '-' : new Date(time).toISOString())
   if (value !== undefined) fields.push(formatBytes(value))

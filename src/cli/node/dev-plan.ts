@@ -44,15 +44,19 @@ export async function planDev(request: DevRequest): Promise<readonly DevNode[]> 
     if (endpoint === undefined) return 'off'
     // An explicitly requested port is never replaced by a free one.
     if (number === 1 && http !== undefined) return http
-    const { host, port } = endpoint
-    return `${host}:${await ports.reserve(host, port && port + number - 1)}`
+    return `${endpoint.host}:${await ports.reserve(endpoint, number)}`
   }
-  const redisOf = planRedis(request, ports)
+  const redis = checkLoopback('redis', request.redis ?? (http === undefined ? REDIS_PORT : 0))
+  const redisOf = async (number: number): Promise<string> => {
+    if (redis === undefined) return 'off'
+    const isRequested = number === 1 && request.redis !== undefined && redis.port !== 0
+    return `${redis.host}:${isRequested ? redis.port : await ports.reserve(redis, number)}`
+  }
   const listenOf = async (number: number): Promise<string> => {
     const [, family = 'ip4', host = HOST, , text = P2P_PORT] = firstListen?.split('/') ?? []
     const port = Number(text)
     if (number === 1 && firstListen !== undefined && port !== 0) return firstListen
-    return `/${family}/${host}/tcp/${await ports.reserve(host, port && port + number - 1)}`
+    return `/${family}/${host}/tcp/${await ports.reserve({ host, port }, number)}`
   }
   try {
     const nodes: DevNode[] = []
@@ -92,37 +96,25 @@ function checkDirectory(data: string): void {
   )
 }
 
-/** Returns a function that reserves the Redis address of a node. */
-function planRedis(
-  { redis, http }: DevRequest,
-  ports: FreePorts
-): (number: number) => Promise<string> {
-  const first = checkLoopback('redis', redis ?? (http === undefined ? REDIS_PORT : 0))
-  return async (number) => {
-    if (first === undefined) return 'off'
-    const { host, port } = first
-    const isRequested = number === 1 && redis !== undefined && port !== 0
-    return `${host}:${isRequested ? port : await ports.reserve(host, port && port + number - 1)}`
-  }
-}
-
 function checkLoopback(name: 'http' | 'redis', address: string | number): HttpAddress | undefined {
   const endpoint = checkOptions({ data: '.', [name]: address, insecure: true })[name]
   if (endpoint === undefined) return undefined
   const { host, port } = endpoint
-  if (isLoopback(host)) return { host: host.includes(':') ? `[${host}]` : host, port }
-  throw new InvalidOptions(
-    `${name}: keymesh dev listens only on loopback, not on ${host}; use keymesh start instead`
-  )
+  requireLoopback(name, host)
+  return { host: host.includes(':') ? `[${host}]` : host, port }
 }
 
 function checkListen(listen: string | undefined): string | undefined {
   if (listen === undefined) return undefined
   const [address = ''] = checkOptions({ data: '.', listen, insecure: true }).listen
-  const [, , host = ''] = address.split('/')
-  if (isLoopback(host)) return address
+  requireLoopback('listen', address.split('/')[2] ?? '')
+  return address
+}
+
+function requireLoopback(name: string, host: string): void {
+  if (isLoopback(host)) return
   throw new InvalidOptions(
-    `listen: keymesh dev listens only on loopback, not on ${host}; use keymesh start instead`
+    `${name}: keymesh dev listens only on loopback, not on ${host}; use keymesh start instead`
   )
 }
 
@@ -176,8 +168,9 @@ class FreePorts {
     this.#requested = requested
   }
 
-  /** Reserves `port`, or any free port if `port` is in use. */
-  async reserve(host: string, port: number): Promise<number> {
+  /** Reserves the port of node `number`, counted from that of node 1, or else any free port. */
+  async reserve({ host, port: first }: HttpAddress, number: number): Promise<number> {
+    const port = first && first + number - 1
     const name = host.replace(/^\[(.*)\]$/, '$1')
     const preferred = port > PORT_MAX || this.#requested.includes(port) ? 0 : port
     return (await this.#listen(name, preferred)) ?? (await this.#listen(name, 0)) ?? 0

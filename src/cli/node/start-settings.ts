@@ -9,8 +9,8 @@ import {
   flag,
   list,
   path,
-  readClusterKey,
   readSecret,
+  readSecretSetting,
   type Setting,
   type SettingValues,
   type Sources,
@@ -244,7 +244,7 @@ export function startSettings(values: SettingValues, sources: Sources): StartSet
     ...(values.get('noUi') ? { ui: false } : {}),
     ...(values.get('noMonitorMetrics') ? { monitorMetrics: false } : {}),
     ...s3Settings(values),
-    ...optional('clusterKey', readClusterKey(values, sources))
+    ...optional('clusterKey', readSecretSetting('clusterKey', values, sources))
   }
   return { node, ...processSettings(values) }
 }
