@@ -108,6 +108,11 @@ export class CommitRounds {
     return this.#queues.get(log.group)?.get(id)
   }
 
+  /** The anchor of a running round may have moved to a log that has coordinated nothing yet. */
+  #queueOf({ log: { group } }: Anchor): RoundQueue {
+    return this.#queues.getOrInsertComputed(group, () => new RoundQueue(group))
+  }
+
   /** Whether the round with this id has not finished its RESOLVEs. */
   isRunning(id: TransactionId): boolean {
     return this.#rounds.get(id) !== undefined
@@ -124,8 +129,7 @@ export class CommitRounds {
   /** `anchor` must lead, and have no stored result for the command. */
   add(arrival: Arrival, done: OutcomeCallback): void {
     const { anchor, command } = arrival
-    const { group: log } = anchor.log
-    const queue = this.#queues.getOrInsertComputed(log, () => new RoundQueue(log))
+    const queue = this.#queueOf(anchor)
     const known = queue.get(command)
     if (known !== undefined) {
       probe('two-phase-commit: a retry arrives while the transaction is active')
@@ -163,10 +167,9 @@ export class CommitRounds {
       if (lateMs > pushAfterMs)
         for (const log of lateLogs) this.#silentLogs.set(log, now + SILENT_PUSHES * pushAfterMs)
       const members = chains.flatMap(({ attempts }) => attempts.map(({ queued }) => queued))
-      const queue = this.#queues.get(anchor.log.group) as RoundQueue
       if (!members.every(this.#usesSlowLog)) round.giveUp('blocked')
       else if (lateLogs.some((log) => this.#silentLogs.has(log)))
-        this.#giveWay(queue, round, members)
+        this.#giveWay(this.#queueOf(anchor), round, members)
     }
   }
 

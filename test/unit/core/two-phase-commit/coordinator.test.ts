@@ -127,6 +127,17 @@ test('a silent participant is given up once another transaction needs the keys',
   expect(results([...first, ...second])).toMatchObject([{ why: 'ended' }, { type: 'transacted' }])
 })
 
+test('a round outlasts the move of its anchor while a participant is silent', () => {
+  const harness = new Harness()
+  const outcomes = harness.begin(transfer(1, [1, 2]))
+  const prepare = harness.take('prepare-round', 2)
+  harness.moveAnchor(1, 9)
+  harness.tick(PUSH_AFTER_MS + 1)
+  prepare.deliver()
+  settle(harness)
+  expect([outcomes, harness.value(2)]).toEqual([[{ type: 'unknown' }], undefined])
+})
+
 test('a synchronous rejection of PREPARE aborts the transaction', () => {
   const harness = new Harness()
   harness.immediateOutcome = ({ operation }) =>

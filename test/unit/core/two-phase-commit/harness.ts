@@ -215,6 +215,14 @@ export class Harness {
     for (const one of own) one.lose()
   }
 
+  /** Tells the coordinator that a split or merge has moved the anchor to another log. */
+  moveAnchor(group: GroupId, log: GroupId): void {
+    const { rounds, anchors } = this.#leader
+    const anchor = anchors.find((one) => one.group === group) as Anchor
+    Object.assign(anchor.log, { group: log })
+    rounds.onLeadershipChanged(anchor)
+  }
+
   apply(group: GroupId, command: Command): CommandOutcome {
     const log = this.#logs.get(group) as LogState
     const time = 1_000 + Math.floor(this.#sim.now)
