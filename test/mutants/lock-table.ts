@@ -40,5 +40,30 @@ export const LOCK_TABLE_MUTANTS: readonly Mutant[] = [
     file: 'src/core/replication/log/log-replica.ts',
     from: 'of [from, this]) pessimisticLocks',
     to: 'of [this]) pessimisticLocks'
+  }),
+  mutant('M9206', 'a round does not wait for a PREPARE that is only proposed', {
+    file: 'src/core/replication/writes/round-writes.ts',
+    from: 'obstacle?.ref ?? lockTable.preparingAhead(work)',
+    to: 'obstacle?.ref'
+  }),
+  mutant('M9207', 'the scanned range of a commit ignores pessimistic locks', {
+    file: 'src/core/replication/partition/footprint.ts',
+    from: 'spans.push(check)',
+    to: 'continue'
+  }),
+  mutant('M9208', 'a pessimistic lock waits for the intents of one partition only', {
+    file: 'src/core/replication/two-phase-commit/pessimistic-locks.ts',
+    from: 'of this.#log.replicas())',
+    to: 'of [this.#log.get(set.group)!])'
+  }),
+  mutant('M9209', 'the requests that wait for a lost anchor keep their claims', {
+    file: TABLE,
+    from: 'if (preparedAt === undefined) return false',
+    to: 'if (preparedAt !== 0) return false'
+  }),
+  mutant('M9210', 'a client locks a range in each partition', {
+    file: 'src/client/operations/transactions/pessimistic-locker.ts',
+    from: 'this.#targetOf(scanned)',
+    to: 'scanned'
   })
 ]

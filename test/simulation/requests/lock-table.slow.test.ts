@@ -1,4 +1,4 @@
-import { assert, describe, expect, test } from 'vitest'
+import { assert, describe, expect, test, vi } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
 import { isYes, RESULT } from '../../../src/base/protocol/commands/result.ts'
@@ -59,12 +59,16 @@ function startLeader() {
   const group = groupOf(A, PARTITIONS)
   return {
     log: server.nodeReplicas.get(group)?.log,
+    /** No intent gets a decision from then on, unless the test sends it. */
+    loseAnchor(): void {
+      vi.spyOn(server.transactions.resolver, 'push').mockReturnValue()
+    },
     /** Returns the answers since the last call. */
     settle(ms = 20): readonly string[] {
       cluster.run(ms)
       return answers.splice(0)
     },
-    put: () => send('put', group, putOf(A)),
+    put: (key = A) => send('put', groupOf(key, PARTITIONS), putOf(key)),
     commit: (...parts: ReturnType<typeof partOf>[]) =>
       send('commit', parts[0]?.group ?? 0, { type: 'transact', parts, hasOneResult: true }),
     prepare: (chain: number, work: Work) =>
@@ -136,6 +140,22 @@ test('a write keeps new readers out once one has overtaken it', () => {
   expect(settle()).toEqual(['put'])
 })
 
+test('an overtaken write stops keeping rounds out if the anchor is lost', () => {
+  const { prepare, abort, commit, settle, loseAnchor } = startLeader()
+  loseAnchor()
+  prepare(1, reading(A))
+  settle()
+  commit(partOf(B, writing(B)), partOf(A, writing(A)))
+  settle()
+  prepare(2, reading(A))
+  abort(1)
+  settle(1_000)
+  prepare(3, reading(A))
+  expect(settle(2_000)).toEqual(['chain 3 fails'])
+  prepare(4, reading(A))
+  expect(settle()).toEqual(['chain 4'])
+})
+
 test('a commit within a log waits for a PREPARE that is just ahead of it', () => {
   const { prepare, abort, commit, settle } = startLeader()
   prepare(1, writing(A))
@@ -156,6 +176,23 @@ describe('a pessimistic lock', () => {
     expect(settle()).toEqual(['lock'])
     lock()
     expect(settle()).toEqual(['put'])
+  })
+
+  test('keeps no writer out while it waits for an intent whose anchor is lost', () => {
+    const { prepare, abort, lock, put, settle, loseAnchor } = startLeader()
+    const poll = (ms: number): readonly string[] => {
+      lock({ spans: [spanOfPrefix(utf8('k'))] })
+      return settle(ms)
+    }
+    loseAnchor()
+    prepare(1, writing(A))
+    expect(poll(20)).toEqual(['chain 1'])
+    put(B)
+    expect([poll(1_500), poll(1_500), poll(20)]).toEqual([[], ['put'], []])
+    abort(1)
+    expect(settle()).toEqual(['lock'])
+    put(B)
+    expect(settle()).toEqual([])
   })
 
   test('on a key delays the commit of a range that another partition carries', () => {

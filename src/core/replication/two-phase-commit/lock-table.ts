@@ -36,6 +36,7 @@ import { leaderCommand, type Responder } from '../replies.ts'
  * - Intents cannot be ignored, so a request waits for them whatever their age.
  * - A round holds intents, so it waits only for the intents of younger rounds, and gives way to all
  *   that is older (wait-die). Its coordinator repeats it.
+ * - A request that waits for an overdue intent has no claim, so a lost log blocks no further keys.
  *
  * Every wait thus leads to older requests, and from there to ever younger rounds, so none is part
  * of a cycle.
@@ -67,8 +68,8 @@ export interface LockedLog extends LogPort {
 
 /** Keeps younger pessimistic locks off the keys of a write. */
 interface Place extends Claim {
-  /** Set while the write waits for an intent that came after it. Younger PREPAREs then give way. */
-  isOvertaken: boolean
+  /** The time of a later intent, while the write waits for it. Younger PREPAREs then give way. */
+  overtakenAt: number | undefined
 }
 
 /** A write from its first wait until its answer. */
@@ -132,7 +133,7 @@ export class LockTable {
   /** Submits the write again when `set` has ended. */
   waitForSet(replica: LockedReplica, set: HeldSet, write: Write): void {
     const { operation } = write.command
-    const request = this.#enqueue(replica, write, () => 'place')
+    const request = this.#enqueue(replica, write, () => ({ overtakenAt: undefined }))
     this.#log.get(set.group)?.held.hold({ type: 'pessimistic-lock', set }, request)
     if (operation.type !== 'expire') return
     // The other locks of the command need not wait. To expire them twice is harmless.
@@ -149,10 +150,16 @@ export class LockTable {
    * been overtaken, so that a stuck transaction does not block the write's other keys too.
    */
   waitForIntent(replica: LockedReplica, ref: AnchoredTransaction, write: Write): void {
-    const holder = this.#holderOf(ref, replica)
-    const preparedAt = holder.state.transactions.part(ref)?.time ?? Number.POSITIVE_INFINITY
-    const claimFor = ({ time }: Priority) => (preparedAt > time ? 'overtaken' : undefined)
-    this.awaitResolve(holder, ref, this.#enqueue(replica, write, claimFor))
+    const preparedAt = this.preparedAt(replica, ref)
+    const claimFor = ({ time }: Priority) =>
+      preparedAt > time ? { overtakenAt: preparedAt } : undefined
+    this.awaitResolve(replica, ref, this.#enqueue(replica, write, claimFor))
+  }
+
+  /** In group time. Infinity for a PREPARE that is not applied yet. */
+  preparedAt(replica: LockedReplica, ref: AnchoredTransaction): number {
+    const part = this.#holderOf(ref, replica).state.transactions.part(ref)
+    return part?.time ?? Number.POSITIVE_INFINITY
   }
 
   /** Holds the request until the transaction is resolved. IntentWaits ends the wait. */
@@ -173,7 +180,8 @@ export class LockTable {
   overtakes(work: Work): boolean {
     if (this.places.size === 0) return false
     const claim = claimOf(work)
-    return !!this.places.ahead(claim, (place) => place.isOvertaken && conflict(place, claim))
+    const keepsOut = (place: Place) => place.overtakenAt !== undefined && conflict(place, claim)
+    return this.places.ahead(claim, keepsOut) !== undefined
   }
 
   /** Call when the PREPARE of a chain with a priority is proposed. */
@@ -211,13 +219,20 @@ export class LockTable {
     return clock.peek() - time > STUCK_SHARE * this.#resolver.pushAfterMs + STUCK_COMMITS * commitMs
   }
 
+  /** Whether a push would have ended an intent of that age, if its anchor were available. */
+  isOverdue(preparedAt: number | undefined): boolean {
+    if (preparedAt === undefined) return false
+    return this.#log.clock.peek() - preparedAt > this.#resolver.pushAfterMs + REQUEST_HOLD_MS
+  }
+
   /** A write that was let through keeps its place for a while, for example during its round. */
   tick(): void {
     for (const waiting of this.#writes.values()) {
-      const { responder, resumedAt } = waiting
+      const { responder, resumedAt, place } = waiting
       const now = this.#now()
       if (resumedAt === undefined ? responder.isExpired(now) : now - resumedAt >= REQUEST_HOLD_MS)
         this.#forget(waiting)
+      else if (this.isOverdue(place?.overtakenAt)) this.#leave(waiting)
     }
   }
 
@@ -225,7 +240,7 @@ export class LockTable {
   #enqueue(
     { state }: LockedReplica,
     write: Write,
-    claimFor: (priority: Priority) => 'place' | 'overtaken' | undefined
+    claimFor: (priority: Priority) => Pick<Place, 'overtakenAt'> | undefined
   ): HeldRequest {
     const { operation } = write.command
     const leased = leasedWorkOf(state, operation)
@@ -236,14 +251,15 @@ export class LockTable {
       this.#add(write, works[0]?.priority ?? { time: this.latestTime(footprint), id: WRITE_ID })
     const { priority, responder } = waiting
     const claim = claimFor(priority)
-    if (claim === 'overtaken') probe('replication: an overtaken write keeps younger rounds out')
+    if (claim?.overtakenAt !== undefined)
+      probe('replication: an overtaken write keeps younger rounds out')
     this.#leave(waiting)
-    const place = claim && { priority, footprint, isOvertaken: claim === 'overtaken' }
+    const place = claim && { priority, footprint, ...claim }
     if (place !== undefined) this.places.add(place)
     waiting.place = place
     waiting.resumedAt = undefined
     const resume = (): void => {
-      if (place !== undefined) place.isOvertaken = false
+      if (place !== undefined) place.overtakenAt = undefined
       waiting.resumedAt = this.#now()
       write.submit({ ...write, responder })
     }
