@@ -13,6 +13,7 @@ import {
   ONE_NODE,
   PARTITIONS,
   type Program,
+  recordCalls,
   runProgram
 } from '../../support/simulation/program.ts'
 
@@ -136,6 +137,22 @@ test('callers that call again at once stay in one round', async () => {
   await runProgram('together', { ...SHAPE, nodes: 5 }, async (program) => {
     await shop(program, 32 * 30, inBatch)
     expect(roundsOf(program)).toSatisfy((rounds) => rounds >= 30 && rounds < 40)
+  })
+})
+
+test('callers read what they have just committed without an extra request', async () => {
+  await runProgram('again', SHAPE, async ({ clients: [kv] }) => {
+    const calls = recordCalls(kv)
+    const caller = async (n: number): Promise<void> => {
+      const keys = [0, 1].map((partition) => keyIn(partition, `${n}/`))
+      for (const i of upTo(10))
+        await kv.transaction(async (tx) => {
+          expect(await tx.getMany(keys)).toEqual(keys.map(() => (i > 1 ? i - 1 : undefined)))
+          for (const key of keys) tx.put(key, i)
+        })
+    }
+    await Promise.all(upTo(20).map(caller))
+    expect(calls.filter(({ kind }) => kind === 'get').length).toBeLessThan(20)
   })
 })
 

@@ -58,6 +58,7 @@ export class LogReader {
   /** A committed intent is resolved first. Otherwise its own RESOLVE would outdate the scan. */
   start(): void {
     const { scans, checks } = this.#request
+    if (scans.length + checks.length === 0) return void runUnlessDamaged(() => this.#readKeysOnly())
     const spans = scans.map(({ scan: { start, end } }) => ({ start, end, stamp: 0 }))
     const writers = spans.length === 0 ? [] : writersIn(this.#log, new ScannedSpans(spans))
     const redirect = (): void => this.#responder.respond(this.#replica.notLeader())
@@ -69,14 +70,41 @@ export class LogReader {
     )
   }
 
-  #read(hasNoIntents: boolean): void {
+  /** The usual request, which needs none of the waits of `#read`. */
+  #readKeysOnly(): void {
+    const { stamp, partitionSet: partitions, release } = this.#log.states
+    const reads = this.#readKeys()
+    const isAtomic = !release
+    this.#respond({
+      partitions,
+      stamp,
+      isAtomic,
+      reads,
+      pages: [],
+      scanned: [],
+      verdict: 'current'
+    })
+  }
+
+  #readKeys(): LogReply['reads'] {
     const log = this.#log
-    const { keys, scans } = this.#request
-    const { stamp, partitionSet } = log.states
     if (log.isLeader) log.recentWrites()
     const isFollower = isAtFollower(this.#replica, this.#responder)
-    const reads = readAtOneIndex(log, keys, { partitions: this.#deps.partitions, isFollower })
+    const { partitions } = this.#deps
+    const reads = readAtOneIndex(log, this.#request.keys, { partitions, isFollower })
     this.#deps.onKeysRead(reads)
+    return reads
+  }
+
+  #respond(reply: LogReply): void {
+    this.#responder.respond(ok(this.#replica.state.applied.index, LOG_REPLY.encode(reply)))
+  }
+
+  #read(hasNoIntents: boolean): void {
+    const log = this.#log
+    const { scans } = this.#request
+    const { stamp, partitionSet } = log.states
+    const reads = this.#readKeys()
     const pages: (ScanPage | undefined)[] = scans.map(() => undefined)
     const scanned = new Set<Replica>()
     let bytes = 0
@@ -100,7 +128,7 @@ export class LogReader {
         const { states } = log
         const isUnchanged =
           states.stamp === stamp && states.partitionSet === partitionSet && !states.release
-        const reply = LOG_REPLY.encode({
+        this.#respond({
           partitions: partitionSet,
           stamp,
           isAtomic: hasNoIntents && isUnchanged && !pages.includes(undefined),
@@ -112,7 +140,6 @@ export class LogReader {
           })),
           verdict
         })
-        this.#responder.respond(ok(this.#replica.state.applied.index, reply))
       })
     )
   }
