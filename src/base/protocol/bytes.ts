@@ -292,8 +292,14 @@ export class ByteReader {
 
   /** Reads a count of at most `max`, and then that many items. */
   list<T>(max: number, read: (reader: ByteReader) => T): T[] {
+    return this.items(this.count(max), read)
+  }
+
+  items<T>(count: number, read: (reader: ByteReader) => T): T[] {
+    // Most lists have one item, and the first `push` would reserve room for 17.
+    if (count === 1) return [read(this)]
     const items: T[] = []
-    for (let left = this.count(max); left > 0; left--) items.push(read(this))
+    for (let left = count; left > 0; left--) items.push(read(this))
     return items
   }
 

@@ -1,4 +1,4 @@
-import type { Chain } from '../commit/round-steps.ts'
+import type { Chain, Member } from '../commit/round-steps.ts'
 import type { Work } from '../commit/transaction.ts'
 import type { GroupId } from '../ids.ts'
 import { type DataOperation, isDataOperation, WRITES } from '../keys/operation.ts'
@@ -37,6 +37,8 @@ const ownKey = ({ key }: { readonly key: Uint8Array }): Uint8Array => key
 const firstKey = ({ entries }: { readonly entries: readonly LockName[] }) => entries[0]?.key
 const ownWork = ({ work }: { readonly work: Work }): readonly Work[] => [work]
 function partsOfRound({ chains }: { readonly chains: readonly Chain[] }): readonly Work[] {
+  const first = chains[0]?.members
+  if (chains.length === 1 && first?.length === 1) return (first[0] as Member).parts
   const all: Work[] = []
   for (const { members } of chains) for (const { parts } of members) all.push(...parts)
   return all

@@ -215,11 +215,7 @@ export function list<T>(length: number | Layout<number>, item: Layout<T>): Layou
       head.write(writer, items.length)
       for (const one of items) item.write(writer, one)
     },
-    read(reader) {
-      const items: T[] = []
-      for (let left = head.read(reader); left > 0; left--) items.push(item.read(reader))
-      return items
-    }
+    read: (reader) => reader.items(head.read(reader), item.read)
   })
 }
 

@@ -222,9 +222,11 @@ export class Transactions {
   /** The prepared transaction that blocks this work. Pessimistic locks are checked separately. */
   blockerOfWork({ checks, writes }: Work, counts?: PartFilter): AnchoredTransaction | undefined {
     if (this.#prepared.isEmpty) return undefined
-    let part = this.#prepared.writerIn(checks.filter(isRangeCheck), counts)
+    let part: PreparedPart | undefined
     for (const check of checks)
       if (isKeyCheck(check)) part ??= this.#prepared.blockerOf(check.key, 'read', counts)
+    if (checks.some(isRangeCheck))
+      part ??= this.#prepared.writerIn(checks.filter(isRangeCheck), counts)
     for (const { key } of writes) part ??= this.#prepared.blockerOf(key, 'write', counts)
     return part?.ref
   }
@@ -489,13 +491,12 @@ export class Transactions {
   evaluate(work: Work, context: CommandContext, earlier?: Writes): Evaluation | Blocked | Aborted {
     const { checks, writes, expiryTime = context.time } = work
     const required = checks.filter(isLockCheck).filter(({ isInternal }) => !isInternal)
-    const keyChecks = checks.filter(isKeyCheck)
+    const keyChecks = checks.every(isKeyCheck) ? checks : checks.filter(isKeyCheck)
     // Check fencing tokens first: if a lock is lost, waiting for other transactions is pointless.
     if (!required.every((check) => this.#locks.isHeld(check, check.token))) return aborted('fenced')
-    const ownLoggedLocks = heldLoggedLocks(this.#locks, { checks, writes })
+    const ownLoggedLocks = heldLoggedLocks(this.#locks, work)
     if (meetsLoggedLock(this.#locks, work, ownLoggedLocks)) return aborted('guarded')
-    const by =
-      this.blockerOfWork({ checks, writes }) ?? this.#holderOfExpiredKey(keyChecks, expiryTime)
+    const by = this.blockerOfWork(work) ?? this.#holderOfExpiredKey(keyChecks, expiryTime)
     if (by !== undefined) return { by }
     let isUndecidable = false
     for (const check of keyChecks) {
@@ -511,7 +512,8 @@ export class Transactions {
     const tentative = dryRun({ group: this.#group, writes, expiryTime }, this.#keys, own, earlier)
     if ('why' in tentative) return tentative
     const { results, written } = tentative
-    if (checks.length === 0) return { results, holds: [...written.values()], expiryTime }
+    const needsNoRead = (check: WorkCheck) => isKeyCheck(check) && written.has(keyText(check.key))
+    if (checks.every(needsNoRead)) return { results, holds: [...written.values()], expiryTime }
     if (!this.#leases.bind(required, written, this.#prepared)) return LEASE_FULL
     const reads = new Map<string, Hold>()
     for (const { key } of keyChecks) {
