@@ -140,3 +140,27 @@ test.each(Object.entries(UNWINDOWED))('nor while a %s does', async (name, call) 
     expect(program.runtime.monotonic() - startedAt).toBeGreaterThan(5_000)
   })
 })
+
+test('nor while a write waits behind a write of its key that waits for room', async () => {
+  await run('behind', async (program) => {
+    const { runtime, cluster } = program
+    const kv = await program.connect('default', 1_000)
+    const key = (name: string) => `{one partition}${name}`
+    await kv.put(key('warm'), 0)
+    cluster.network.delay = () => 100
+    const locks = all(4_000, (i) => kv.lock(key(`lock${i}`), { ttl: 600_000 }))
+    // The first two share a command.
+    const write = (value: number) => [
+      kv.put(key('first'), value),
+      kv.put(key('second'), value),
+      kv.batch([{ put: key('in a batch'), value }])
+    ]
+    const startedAt = runtime.monotonic()
+    const held = Promise.all(write(1)).then(() => runtime.monotonic() - startedAt)
+    await runtime.sleep(1)
+    const behind = await Promise.allSettled(write(2))
+    expect(behind.filter(({ status }) => status === 'rejected')).toEqual([])
+    expect(await held).toBeGreaterThan(1_200)
+    await locks
+  })
+})

@@ -64,13 +64,23 @@ export interface Place {
   next: Place | undefined
 }
 
+/** When the router last held a write behind requests that got answers, in `Window.sweptMs`. */
+export interface RoomWait {
+  readonly progressAt: number
+}
+
 /** A fair lock with shared holders: a list in the order of arrival, which begins with them. */
 class KeyQueue {
-  /** Since when the key's writes have got no answer, in `Window.sweptMs`. */
-  silentSince = Number.POSITIVE_INFINITY
+  #unansweredSince = Number.POSITIVE_INFINITY
+  #latestWait: RoomWait | undefined
   #sent = 0
   #last: Place | undefined
   #firstWaiter: Place | undefined
+
+  /** Since when the key's writes have neither got an answer nor waited for room, in `sweptMs`. */
+  get silentSince(): number {
+    return Math.max(this.#unansweredSince, this.#latestWait?.progressAt ?? 0)
+  }
 
   get isEmpty(): boolean {
     return this.#last === undefined
@@ -118,9 +128,10 @@ class KeyQueue {
     this.#firstWaiter = waiter
   }
 
-  onSent(now: number): void {
+  onSent(now: number, wait: RoomWait): void {
     this.#sent++
-    this.silentSince = Math.min(this.silentSince, now)
+    this.#unansweredSince = Math.min(this.silentSince, now)
+    this.#latestWait = wait
   }
 
   /** A silence goes on, or each write of an unavailable key would take a timeout of its own. */
@@ -130,7 +141,7 @@ class KeyQueue {
   }
 
   onProgress(now: number): void {
-    this.silentSince = this.#sent > 0 ? now : Number.POSITIVE_INFINITY
+    this.#unansweredSince = this.#sent > 0 ? now : Number.POSITIVE_INFINITY
   }
 }
 

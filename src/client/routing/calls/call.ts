@@ -229,12 +229,15 @@ export function restartTimeout(call: Call, isLeaderBusy: boolean, now: number): 
   if (call.options.keepsWaiting?.(isLeaderBusy)) call.deadline = now + call.options.timeoutMs
 }
 
-/** Gives a patient call the time back for which it was held, up to the latest reply. */
-export function postponeDeadline(call: Call, answeredAt: number): void {
+/** A held call has only waited its turn until the latest reply. A patient one gets that time back. */
+export function creditWait(call: Call, answeredAt: number): void {
   const { hold, options, state } = call
-  if (!options.isPatient || state !== 'held' || !hold || answeredAt <= hold.since) return
-  call.deadline += answeredAt - hold.since
+  if (state !== 'held' || !hold || answeredAt <= hold.since) return
+  const waitedMs = answeredAt - hold.since
   hold.since = answeredAt
+  options.onHeldProgress?.()
+  if (!options.isPatient) return
+  call.deadline += waitedMs
   options.onPostponed?.(call.deadline)
 }
 
