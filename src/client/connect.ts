@@ -1,15 +1,8 @@
-import { suspend, within } from '../base/platform/coroutine.ts'
+import { within } from '../base/platform/coroutine.ts'
 import { realClock, systemRandom } from '../base/platform/system.ts'
 import { emitWarning } from '../base/platform/warnings.ts'
 import type { ClusterView } from '../base/protocol/cluster/view.ts'
-import {
-  errorOf,
-  type Failed,
-  type Failure,
-  failure,
-  invalid,
-  type OrFailure
-} from '../base/protocol/errors.ts'
+import { errorOf, type Failed, type Failure, failure, invalid } from '../base/protocol/errors.ts'
 import { loadHash } from '../base/protocol/keys/partitioning.ts'
 import { TIMEOUT_MS_DEFAULT } from '../base/protocol/limits.ts'
 import {
@@ -39,7 +32,9 @@ import { libp2pConnector } from './connectors/libp2p.ts'
 import { checkTokenText, readToken } from './connectors/token-option.ts'
 import { isSocketUrl, socketConnector } from './connectors/websocket.ts'
 import { backendOf, type Defaults, openKeyMesh } from './keymesh.ts'
+import { request } from './operations/requests.ts'
 import { openReader } from './reader.ts'
+import { NEVER } from './routing/calls/call.ts'
 import type { RouterTransport } from './routing/calls/types.ts'
 import { SiteSelector } from './routing/links/site-selector.ts'
 import { RequestRouter } from './routing/request-router.ts'
@@ -182,7 +177,6 @@ function openOnDemand(options: ClientOptions): ClientConnection {
   const { tokens, source, handshakeMs } = loginOf(connector, options.token, timeoutMs)
   const transport = connector.openOnDemand(handshakeMs, source)
   const router = newRouter(connector, transport, { timeoutMs, tokens, isTool: false })
-  router.startOnDemand()
   // Until it is loaded, slower code computes the same hash.
   void loadHash()
   return { router, tokens, defaults }
@@ -213,13 +207,13 @@ export async function openClient(
     if (stalledMs >= timeoutMs)
       throw errorOf(timedOut(timeoutMs, `not connected; ${seeds.join(', ')}`).failure)
     const transport = await connector.open(handshakeMs, source)
-    const router = newRouter(connector, transport, { timeoutMs, tokens, isTool }, observer)
+    const settings = { timeoutMs, tokens, isTool, failsFast: !waits }
+    const router = newRouter(connector, transport, settings, observer)
     const cancelNotice = timers.after(WAITING_NOTICE_MS, () =>
       observer?.onWaiting?.(router.connectionProblem)
     )
     try {
-      const starting = startRouter(router, timeoutMs, stalledMs, waits)
-      await runOperation(starting, signal).finally(cancelNotice)
+      await runOperation(firstMap(router, timeoutMs, stalledMs), signal).finally(cancelNotice)
     } catch (error) {
       await new Promise<void>((done) => router.close(done, 0))
       throw error
@@ -238,16 +232,22 @@ function defaultsOf(options: ClientOptions): Defaults {
   }
 }
 
+interface RouterSettings extends Pick<ClientConnection, 'tokens'> {
+  readonly timeoutMs: number
+  readonly isTool: boolean
+  readonly failsFast?: boolean
+}
+
 function newRouter(
   connector: Connector,
   transport: RouterTransport,
-  { tokens, ...site }: { tokens: TokenRefresh | undefined; timeoutMs: number; isTool: boolean },
+  { tokens, failsFast = false, ...site }: RouterSettings,
   { onOutOfReach }: ConnectObserver = connector
 ): RequestRouter {
   const { seeds, timers, hasSingleLink } = connector
   const shared = { seeds, timers, clock: realClock }
   const sites = new SiteSelector(transport, { ...shared, ...site })
-  return new RequestRouter({
+  const router = new RequestRouter({
     ...shared,
     random: systemRandom(),
     transport: tokens?.wrap(sites) ?? sites,
@@ -256,8 +256,11 @@ function newRouter(
     tokenEvents: tokens,
     checkFirstView: refusalOf,
     hasSingleLink,
-    ...(onOutOfReach === undefined ? {} : { onOutOfReach })
+    failsFast,
+    onOutOfReach
   })
+  router.startOnDemand()
+  return router
 }
 
 /** What a transport needs to log in. `first` is the token, if it has been read already. */
@@ -285,12 +288,9 @@ function loginOf(
 }
 
 /** Waits for the cluster map. `stalledMs` is the part of the timeout that has already passed. */
-function* startRouter(router: RequestRouter, timeoutMs: number, stalledMs: number, waits: boolean) {
-  const start = suspend<OrFailure<object>>((done) => {
-    const onFailure = (failed: Failure): void => done({ ok: false, failure: failed })
-    router.start(() => done({ ok: true }), onFailure, { waits })
-  })
-  const outcome = yield* within(router.timers, timeoutMs - stalledMs, start)
+function* firstMap(router: RequestRouter, timeoutMs: number, stalledMs: number) {
+  const map = request(router, { kind: 'await-map' }, { timeoutMs: NEVER })
+  const outcome = yield* within(router.timers, timeoutMs - stalledMs, map)
   return outcome ?? timedOut(timeoutMs, router.connectionProblem)
 }
 

@@ -102,8 +102,8 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/client/routing/calls/call.ts',
-        from: 'return isMutation(call) && (call.inDoubt || call.copies.length > 0)',
-        to: 'return isMutation(call) && call.copies.length < 0'
+        from: 'return this.isMutation && (this.inDoubt || this.copies.length > 0)',
+        to: 'return this.isMutation && this.copies.length < 0'
       }
     ]
   },

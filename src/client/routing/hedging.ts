@@ -1,9 +1,8 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import type { NodeId } from '../../base/protocol/ids.ts'
-import { type Call, type GroupRoute, NO_NODES, restartTimeout } from './calls/call.ts'
+import { type Call, type GroupRoute, NO_NODES } from './calls/call.ts'
 import { FIND_LEADER_MS } from './calls/reply-times.ts'
 import type { Routing } from './dispatch.ts'
-import { holdsCopy } from './replica-selection.ts'
 
 /** `Call.hedgeMs` doubles with each hedge, up to this limit. */
 const HEDGE_MS_MAX = 4_000
@@ -23,8 +22,8 @@ export function onOverdue(routing: Routing, call: Call, route: GroupRoute, now: 
 function findLeader(routing: Routing, call: Call, route: GroupRoute, now: number): void {
   const { leaders, fetcher, dispatcher } = routing
   // A leader without a majority would have answered, and the link of a dead one would close.
-  const isAtLeader = holdsCopy(call, route.leader)
-  restartTimeout(call, isAtLeader, now)
+  const isAtLeader = call.hasCopyAt(route.leader)
+  call.restartTimeout(isAtLeader, now)
   if (isAtLeader) leaders.suspects.add(route.leader as NodeId)
   dispatcher.wakeAt(call, now + FIND_LEADER_MS)
   fetcher.findLeader(route, now)
@@ -35,7 +34,7 @@ function findLeader(routing: Routing, call: Call, route: GroupRoute, now: number
 /** Sends a read to another replica too, or looks further for a node that a call can go to. */
 function hedge(routing: Routing, call: Call, route: GroupRoute, now: number): void {
   const { leaders, connections, latencies, fetcher, dispatcher } = routing
-  restartTimeout(call, false, now)
+  call.restartTimeout(false, now)
   call.hedgeMs = Math.min(HEDGE_MS_MAX, call.hedgeMs * 2)
   dispatcher.wakeAt(call, now + call.hedgeMs)
   fetcher.refreshMap(now)

@@ -1,6 +1,5 @@
 import type { NodeId } from '../../base/protocol/ids.ts'
-import { type Call, consistencyOf, type GroupRoute, isLargeWrite } from './calls/call.ts'
-import { NEVER } from './calls/call-rules.ts'
+import { type Call, consistencyOf, type GroupRoute, NEVER } from './calls/call.ts'
 import { rotated } from './links/rotation.ts'
 import type { RouterDeps } from './map-refresh.ts'
 
@@ -54,14 +53,14 @@ function selectLeader(deps: RouterDeps, call: Call, route: GroupRoute, now: numb
   // must not be a long poll, which is never hedged.
   if (route.probe !== undefined || call.rule.hedgeMs === NEVER) return undefined
   // On thin links, copies of a large write would hold up the votes that it is waiting for.
-  return isLargeWrite(call) ? 'unknown' : selectProbe(deps, call, route, now)
+  return call.isLargeWrite ? 'unknown' : selectProbe(deps, call, route, now)
 }
 
 /** A request may be stuck on a silent link, or behind a relay that is no longer needed. */
 function hasNewPath({ connections }: RouterDeps, call: Call, node: NodeId, now: number): boolean {
-  if (!holdsCopy(call, node)) return true
+  if (!call.hasCopyAt(node)) return true
   const link = connections.linkTo(node, now)
-  return !isLargeWrite(call) && !call.copies.some((it) => it.node === node && it.link === link)
+  return !call.isLargeWrite && !call.copies.some((it) => it.node === node && it.link === link)
 }
 
 /**
@@ -74,7 +73,7 @@ function selectProbe(deps: RouterDeps, call: Call, route: GroupRoute, now: numbe
   for (const node of rotated(deps.leaders.members(route), route.cursor)) {
     const target = reach(deps, node, route, now)
     isDialling ||= target === undefined
-    if (typeof target !== 'object' || holdsCopy(call, node)) continue
+    if (typeof target !== 'object' || call.hasCopyAt(node)) continue
     if (deps.connections.isLinked(node)) return target
     relayed ??= target
   }
@@ -111,7 +110,7 @@ export function candidatesFor(deps: RouterDeps, call: Call, route: GroupRoute, n
   // The placement of an unfinished move may name only dead nodes.
   const { leader } = route
   const members = leader === undefined || placed.includes(leader) ? placed : [...placed, leader]
-  const free = members.filter((node) => !call.rejectedBy.includes(node) && !holdsCopy(call, node))
+  const free = members.filter((node) => !call.rejectedBy.includes(node) && !call.hasCopyAt(node))
   return deps.connections.reachable(free, now)
 }
 
@@ -120,8 +119,4 @@ export function connectAll({ connections, leaders }: RouterDeps, route: GroupRou
   if (now - route.dialledAt < DIAL_INTERVAL_MS) return
   route.dialledAt = now
   for (const node of leaders.members(route)) connections.connect(node, now)
-}
-
-export function holdsCopy(call: Call, node: NodeId | undefined): boolean {
-  return call.copies.some((copy) => copy.node === node)
 }

@@ -5,14 +5,13 @@ import type { NodeId } from '../../base/protocol/ids.ts'
 import { rejectionReasonOf } from '../../base/protocol/links/rejection-reason.ts'
 import type { Reply, RequestKind } from '../../base/protocol/links/request.ts'
 import {
+  type Answer,
   type Call,
   consistencyOf,
   type GroupRoute,
-  isMutation,
   localRejection,
   NO_NODES,
   rejectionFailure,
-  retriesOverload,
   type SentRequest,
   unknownOutcome
 } from './calls/call.ts'
@@ -26,15 +25,6 @@ const QUEUE_FULL = localRejection('overloaded', 'the send queue to the node is f
 /** The time of other requests, such as scans and long polls, says little about queueing. */
 const MEASURED: ReadonlySet<RequestKind> = new Set(['get', 'log-read', 'mutate'])
 const NONE = [] as const
-
-interface Answer {
-  readonly call: Call
-  readonly route: GroupRoute
-  readonly node: NodeId
-  readonly reply: Reply
-  /** Whether only the leader could have served the request. */
-  readonly isForLeader: boolean
-}
 
 export function onReply(routing: Routing, link: NodeId, reply: Reply, now: number): void {
   const { requests, connections, fetcher, dispatcher } = routing
@@ -90,7 +80,7 @@ function onCopyLost(routing: Routing, call: Call, copy: SentRequest, now: number
 
 /** A poll of a blocked Redis command may pop an element, so its owner must learn of any doubt. */
 function outlivesDoubt({ dispatcher }: Routing, call: Call, now: number): boolean {
-  if (isMutation(call)) call.inDoubt = true
+  if (call.isMutation) call.inDoubt = true
   if (call.operation.kind !== 'await-keys') return true
   dispatcher.fail(call, unknownOutcome('a poll got no result'), now)
   return false
@@ -102,7 +92,9 @@ function onCallReply(routing: Routing, sent: SentRequest, reply: Reply, now: num
   const call = sent.owner as Call
   const route = call.route as GroupRoute
   const isOfFollower = sent === call.followerCopy
-  const answer = { call, route, node, reply, isForLeader: call.needsLeader && !isOfFollower }
+  const isForLeader = call.needsLeader && !isOfFollower
+  const partitions = routing.leaders.map?.settings.partitions ?? 1
+  const answer = { call, route, node, reply, partitions, isForLeader }
   dispatcher.dropCopy(call, sent)
   measure(routing, answer, sent, now)
   dispatcher.followers.onReply(call, sent, reply, now)
@@ -140,7 +132,7 @@ function onAccepted(routing: Routing, answer: Answer, now: number): void {
   const { call, route, node, reply, isForLeader } = answer
   let outcome: CallOutcome
   try {
-    outcome = call.rule.decode(reply, route, call, leaders.map?.settings.partitions ?? 1)
+    outcome = call.rule.decode(answer)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
     const malformed = { ...reply, message: `malformed reply: ${error.message}` }
@@ -239,7 +231,7 @@ function onRejected(routing: Routing, answer: Answer, now: number): void {
 
 /** Fails the call, unless it is a mutation that has another request in flight. */
 function stop({ dispatcher }: Routing, { call, reply }: Answer, now: number): void {
-  if (isMutation(call) && call.copies.length > 0)
+  if (call.isMutation && call.copies.length > 0)
     probe('routing: one copy is rejected while another is in flight')
   else dispatcher.fail(call, rejectionFailure(call, reply), now)
 }
@@ -262,8 +254,9 @@ function redirect(routing: Routing, { call, route, node, reply }: Answer, now: n
 }
 
 /**
- * Retries the call if another replica can serve it, or if `retriesOverload` says so. Otherwise
- * fails the call, because a retry would add load.
+ * Retries the call if another replica can serve it, or if it `queues`. Otherwise fails the call,
+ * because a retry would add load. But failing a large write would only make its caller upload it
+ * again.
  */
 function onOverloaded(routing: Routing, { call, route, node, reply }: Answer, now: number): void {
   const { leaders, latencies, dispatcher } = routing
@@ -280,7 +273,8 @@ function onOverloaded(routing: Routing, { call, route, node, reply }: Answer, no
   }
   // If the leader is still unknown, ask another member next. This reply does not say who leads.
   if (route.leader === undefined) leaders.invalidate(route, node)
-  if (!retriesOverload(call)) return dispatcher.fail(call, rejectionFailure(call, reply), now)
+  const isRetried = call.options.queues || (call.operation.kind === 'mutate' && call.isLargeWrite)
+  if (!isRetried) return dispatcher.fail(call, rejectionFailure(call, reply), now)
   call.rejectedBy = NO_NODES
   probe('routing: a call is retried after overloaded')
   dispatcher.retryLater(call, now, reply.waitMs)

@@ -1,7 +1,7 @@
 import { assert } from '../../base/platform/assert.ts'
 import { decodeCommand, encodeCommand } from '../../base/protocol/commands/command.ts'
 import { TIMEOUT_MS_MAX, transferMsMax } from '../../base/protocol/limits.ts'
-import { type Call, deadlineFailure, type GroupRoute, mayApply } from './calls/call.ts'
+import { type Call, deadlineFailure, type GroupRoute } from './calls/call.ts'
 import { OVERLOADED_TIMEOUTS_MAX } from './calls/retry.ts'
 import type { CallKind } from './calls/types.ts'
 import type { Routing } from './dispatch.ts'
@@ -15,7 +15,7 @@ const OUTCOME_TIMEOUT_MS = 10_000
 /** Fails a call at its deadline, unless it is a poll or has a `waiter`, which no user times. */
 export function onDeadline(routing: Routing, call: Call, problem: string, now: number): void {
   const { dispatcher } = routing
-  const isAwaited = call.options.waiter?.isAbandoned === false && mayApply(call)
+  const isAwaited = call.options.waiter?.isAbandoned === false && call.mayApply
   const isOverdue = isAwaited && call.overloadedTimeouts !== undefined
   if ((isOverdue || POLLS.has(call.operation.kind)) && isReplyArriving(routing, call, now)) {
     call.deadline = now + SILENCE_MS

@@ -2,7 +2,7 @@ import type { Cancel } from '../../base/platform/clock.ts'
 import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
 import type { ConnectionState, Subscribable } from '../api/live-api.ts'
 import type { ClientLinks, ReaderInternals } from '../calls/internals.ts'
-import type { Outage } from '../routing/links/link-status.ts'
+import type { Outage } from '../routing/links/connections.ts'
 import { Listeners } from './listeners.ts'
 
 const CHECK_INTERVAL_MS = 250

@@ -1,6 +1,6 @@
-import { errorOf } from '../../../src/base/protocol/errors.ts'
 import type { TransportHandlers } from '../../../src/base/transport/transport.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { runCall } from '../../../src/client/calls/promises.ts'
 import { jsonOrText } from '../../../src/client/codecs/codecs.ts'
 import { backendOf, openKeyMesh } from '../../../src/client/keymesh.ts'
 import type { RouterTransport } from '../../../src/client/routing/calls/types.ts'
@@ -33,11 +33,10 @@ export function connectApplication(name: string, home: Site, other?: Site): Prom
   const sites = new SiteSelector(both, options)
   const router = new RequestRouter({ ...options, transport: sites, siteEvents: sites })
   const defaults = { timeoutMs: TIMEOUT_MS, consistency: 'strong' } as const
-  return new Promise((resolve, reject) =>
-    router.start(
-      () => resolve(openKeyMesh(backendOf(router), defaults, jsonOrText())),
-      (failed) => router.close(() => reject(errorOf(failed)))
-    )
+  router.startOnDemand()
+  return runCall(router, { kind: 'await-map' }, { timeoutMs: Number.POSITIVE_INFINITY }).then(
+    () => openKeyMesh(backendOf(router), defaults, jsonOrText()),
+    (error) => new Promise((_, reject) => router.close(() => reject(error)))
   )
 }
 

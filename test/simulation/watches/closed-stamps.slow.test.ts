@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import { stampAt } from '../../../src/base/protocol/history/stamp.ts'
 import type { WatchedChange } from '../../../src/base/protocol/reads/watch.ts'
 import { WatchPoller } from '../../../src/client/operations/watches/watch-poller.ts'
-import { newWatchedPartition } from '../../../src/client/operations/watches/watched-partition.ts'
+import { WatchedPartition } from '../../../src/client/operations/watches/watched-partition.ts'
 import { BLOCK_BYTES } from '../../../src/core/state/history/blocks.ts'
 import { CHAIN, decideRound, prepareRound, ROUND } from '../../support/state/rounds.ts'
 import { serverOf } from '../logs/fixture.ts'
@@ -22,7 +22,7 @@ const latestStamp = (fixture: HistoryFixture): number =>
 
 /** Follows all keys, and has all partitions closed up to each change. */
 function follow(fixture: HistoryFixture) {
-  const feeds = GROUPS.map((group) => newWatchedPartition(group, { position: 0 }))
+  const feeds = GROUPS.map((group) => new WatchedPartition(group))
   const received: WatchedChange[] = []
   const highest = (): number => Math.max(0, ...received.map(({ stamp = 0 }) => stamp))
   const spec = { span: spanOf(''), timeoutMs: 5_000, prefersLeaders: true }

@@ -7,7 +7,7 @@ import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
 import type { WatchContext } from '../watches/watch-context.ts'
 import { WatchPoller } from '../watches/watch-poller.ts'
 import { type PollSender, sendOnce } from '../watches/watch-polls.ts'
-import { newWatchedPartition, type WatchedPartition } from '../watches/watched-partition.ts'
+import { WatchedPartition } from '../watches/watched-partition.ts'
 import type { WatchSpec } from '../watches/watcher.ts'
 import { ChangeBuffer } from './change-buffer.ts'
 
@@ -166,7 +166,7 @@ export class ChangeMerger {
     const spec = { ...this.#spec, sendPoll: this.#sendPoll, prefersLeaders: true }
     const decode = this.#spec.newDecoder?.(since)
     this.#keptUpTo = upTo
-    this.#partitions = groups.map((group) => newWatchedPartition(group, { position: 0 }))
+    this.#partitions = groups.map((group) => new WatchedPartition(group))
     this.#poller?.close()
     this.#poller = new WatchPoller(this.#context, spec, {
       wants: (partition) => this.#isDue(partition) && this.#needs(partition),

@@ -9,7 +9,7 @@ import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import { findMoment } from '../moments/history-range.ts'
 import type { WatchContext } from './watch-context.ts'
 import { type PollerSpec, WatchPoller } from './watch-poller.ts'
-import { newWatchedPartition } from './watched-partition.ts'
+import { WatchedPartition } from './watched-partition.ts'
 
 const BYTES_MAX = 8 * 1024 * 1024
 const FIRST_PERIOD_MS = 1_000
@@ -88,7 +88,7 @@ function* searchBack(context: WatchContext, search: Search): Coroutine<Failed | 
 /** Adds the changes after `since`. If not all of them fit, `until` stays above `since`. */
 function readPeriod(context: WatchContext, search: Search, since: Stamp) {
   const { key, limit, groups, changes: newer, until } = search
-  const partition = newWatchedPartition(groups[0], { position: 0 })
+  const partition = new WatchedPartition(groups[0])
   let kept = newer
   let newestDropped: Stamp | undefined
   const spec = { ...search, span: { start: key, end: keyAfter(key) }, prefersLeaders: true }

@@ -15,37 +15,97 @@ const UNAVAILABLE_MS = 3_000
 const AVOID_MS = { first: 5_000, max: 300_000 }
 
 /** Where a watch is in one group, and which replica it polls. */
-export interface WatchedPartition {
+export class WatchedPartition {
   readonly group: GroupId
   /** The next poll requests the changes after this position. */
   after: number
   /** The changes at position `after + 1` with a lower ordinal were already delivered. */
   skip: number
   /** The next three fields are from HistoryProgress. `closed` and `latest` never fall. */
-  block: number
-  closed: Stamp
-  latest: Stamp
+  block = 0
+  closed: Stamp = 0
+  latest: Stamp = 0
   cursorPart: string
-  buffered: number
+  buffered = 0
   node: NodeId | undefined
   /** A poll that waits only for changes is in flight. It was sent at `polledAt`. */
-  isInFlight: boolean
-  polledAt: number
+  isInFlight = false
+  polledAt = 0
   /** A poll that also waits for a closed stamp is in flight. */
-  isClosing: boolean
+  isClosing = false
   /** The polls that have timed out since the last reply. */
-  timeouts: number
+  timeouts = 0
   /** When a replica that is up to date last answered, on the monotonic clock. */
-  confirmedAt: number
+  confirmedAt = 0
   /**
    * The value of the watcher's page counter when this partition last received changes. The
    * partition with the lowest value is polled first.
    */
-  lastPage: number
+  lastPage = 0
   /** A replica has confirmed that it can resume from the starting position. */
-  isConfirmed: boolean
+  isConfirmed = false
   /** The replicas that failed to serve this partition since the last successful poll. */
-  readonly misses: Map<NodeId, Miss>
+  readonly misses = new Map<NodeId, Miss>()
+
+  constructor(group: GroupId, start: WatchPosition = { position: 0 }) {
+    const { position, count } = start
+    this.group = group
+    this.after = count === undefined ? position : position - 1
+    this.skip = count ?? 0
+    this.cursorPart = formatPosition(start)
+  }
+
+  /** Moves past an `ok` page, which may overlap earlier ones, and returns what is new. */
+  advance(page: WatchPage): readonly WatchedChange[] {
+    const { upTo, history } = page
+    const changes = page.changes.filter(({ position, ordinal }) =>
+      position === this.after + 1 ? ordinal >= this.skip : position > this.after
+    )
+    this.misses.clear()
+    this.isConfirmed = true
+    if (upTo > this.after) {
+      this.after = upTo
+      this.skip = 0
+      this.block = 0
+    }
+    const last = changes.at(-1)
+    if (last !== undefined && last.position > upTo) this.skip = last.ordinal + 1
+    if (history !== undefined) {
+      if (upTo === this.after) this.block = Math.max(this.block, history.nextBlock)
+      this.closed = Math.max(this.closed, history.closed)
+      this.latest = Math.max(this.latest, history.latest)
+    }
+    return changes
+  }
+
+  onMiss(node: NodeId, verdict: Miss['verdict'], now: number): void {
+    const before = this.misses.get(node)
+    // Restart the UNAVAILABLE_MS wait when a node first replies `compacted`. Only from then on is
+    // the group known to have a leader, which the other replicas need in order to answer.
+    const isNewlyCompacted = verdict === 'compacted' && before?.verdict !== verdict
+    const since = isNewlyCompacted ? now : (before?.since ?? now)
+    this.misses.set(node, { verdict, until: now + MISS_RETRY_MS, since })
+    this.node = undefined
+  }
+
+  /**
+   * Whether the next changes are gone, so that the watch must fail with `compacted`. That is so if
+   * every replica has reported `compacted`. If only some have, the rest must have stayed
+   * unavailable for `unavailableMs`, because they might still have the changes.
+   */
+  isCompacted(members: readonly NodeId[], now: number, unavailableMs = UNAVAILABLE_MS): boolean {
+    let compactedAt = Number.POSITIVE_INFINITY
+    let unavailableAt = Number.NEGATIVE_INFINITY
+    for (const node of members) {
+      const miss = this.misses.get(node)
+      if (miss === undefined) return false
+      if (miss.verdict === 'compacted') compactedAt = Math.min(compactedAt, miss.since)
+      else unavailableAt = Math.max(unavailableAt, miss.since)
+    }
+    if (compactedAt === Number.POSITIVE_INFINITY) return false
+    if (unavailableAt === Number.NEGATIVE_INFINITY) return true
+    return now - Math.max(compactedAt, unavailableAt) >= unavailableMs
+  }
 }
 
 interface Miss {
@@ -61,97 +121,6 @@ export function membersOf(view: ClusterView | undefined, group: GroupId): readon
   const placed = placement?.members.map(({ node }) => node) ?? []
   const leader = view?.leaders[group] ?? ''
   return leader === '' || placed.includes(leader) ? placed : [...placed, leader]
-}
-
-export function newWatchedPartition(group: GroupId, start: WatchPosition): WatchedPartition {
-  const { position, count } = start
-  return {
-    group,
-    after: count === undefined ? position : position - 1,
-    skip: count ?? 0,
-    block: 0,
-    closed: 0,
-    latest: 0,
-    cursorPart: formatPosition(start),
-    buffered: 0,
-    node: undefined,
-    isInFlight: false,
-    polledAt: 0,
-    isClosing: false,
-    timeouts: 0,
-    confirmedAt: 0,
-    lastPage: 0,
-    isConfirmed: false,
-    misses: new Map()
-  }
-}
-
-/**
- * Moves the partition past an `ok` page, which may overlap earlier ones, and returns what is new.
- */
-export function advancePartition(
-  partition: WatchedPartition,
-  page: WatchPage
-): readonly WatchedChange[] {
-  const { upTo, history } = page
-  const changes = page.changes.filter(({ position, ordinal }) =>
-    position === partition.after + 1 ? ordinal >= partition.skip : position > partition.after
-  )
-  partition.misses.clear()
-  partition.isConfirmed = true
-  if (upTo > partition.after) {
-    partition.after = upTo
-    partition.skip = 0
-    partition.block = 0
-  }
-  const last = changes.at(-1)
-  if (last !== undefined && last.position > upTo) partition.skip = last.ordinal + 1
-  if (history !== undefined) {
-    if (upTo === partition.after) partition.block = Math.max(partition.block, history.nextBlock)
-    partition.closed = Math.max(partition.closed, history.closed)
-    partition.latest = Math.max(partition.latest, history.latest)
-  }
-  return changes
-}
-
-export function recordMiss(
-  partition: WatchedPartition,
-  node: NodeId,
-  verdict: Miss['verdict'],
-  now: number
-): void {
-  const before = partition.misses.get(node)
-  // Restart the UNAVAILABLE_MS wait when a node first replies `compacted`. Only from then on is the
-  // group known to have a leader, which the other replicas need in order to answer.
-  const isNewlyCompacted = verdict === 'compacted' && before?.verdict !== verdict
-  const since = isNewlyCompacted ? now : (before?.since ?? now)
-  partition.misses.set(node, { verdict, until: now + MISS_RETRY_MS, since })
-  partition.node = undefined
-}
-
-/**
- * Whether the partition's next changes are gone, so that the watch must fail with `compacted`. That
- * is so if every replica has reported `compacted`. If only some have, the rest must have stayed
- * unavailable for `unavailableMs`, because they might still have the changes.
- */
-export function isCompacted(
-  { misses }: WatchedPartition,
-  members: readonly NodeId[],
-  { now, unavailableMs = UNAVAILABLE_MS }: { readonly now: number; readonly unavailableMs?: number }
-): boolean {
-  let compactedAt = Number.POSITIVE_INFINITY
-  let unavailableAt = Number.NEGATIVE_INFINITY
-  for (const node of members) {
-    const miss = misses.get(node)
-    if (miss === undefined) return false
-    if (miss.verdict === 'compacted') compactedAt = Math.min(compactedAt, miss.since)
-    else unavailableAt = Math.max(unavailableAt, miss.since)
-  }
-  if (compactedAt === Number.POSITIVE_INFINITY) return false
-  return (
-    unavailableAt === Number.NEGATIVE_INFINITY ||
-    now - Math.max(compactedAt, unavailableAt) >= unavailableMs
-  )
 }
 
 /** Chooses the replica to poll. A random offset spreads watches over the nodes. */

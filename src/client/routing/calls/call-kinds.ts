@@ -11,9 +11,8 @@ import { JOB_IDS, JOB_REQUEST } from '../../../base/protocol/queue/jobs.ts'
 import { encodeMergedScan } from '../../../base/protocol/reads/merged-scan.ts'
 import { SCAN_REQUEST } from '../../../base/protocol/reads/scan.ts'
 import { decodeWatchResponse, POSITION } from '../../../base/protocol/reads/watch.ts'
-import { type Call, type CallRule, consistencyOf, NO_NODES } from './call.ts'
-import { COMMAND, decoded, HEDGE_MS, NEVER, raw, read } from './call-rules.ts'
-import { costOfCall } from './cost.ts'
+import { type CallRule, NEVER } from './call.ts'
+import { COMMAND, decoded, raw, read } from './call-rules.ts'
 import { INTERNAL_CALLS } from './internal-calls.ts'
 import {
   readGet,
@@ -26,7 +25,7 @@ import {
   readWaitEnd,
   readWriteBatch
 } from './reply.ts'
-import type { CallKind, CallOperation, RequestOptions } from './types.ts'
+import type { CallKind } from './types.ts'
 
 /** On a longer link, this costs a second read, and the earlier reply counts. */
 const FOLLOWER_GET_HEDGE_MS = 200
@@ -85,7 +84,7 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   watch: {
     ...read('watch', NEVER),
     encode: ({ query }) => query,
-    decode: ({ body }) => ({ ok: true, kind: 'watch', pages: decodeWatchResponse(body) })
+    decode: ({ reply }) => ({ ok: true, kind: 'watch', pages: decodeWatchResponse(reply.body) })
   },
   position: {
     ...read('position'),
@@ -101,42 +100,4 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
     decode: decoded('restore-sources', (body) => ({ clusters: decodeSources(body) }))
   },
   evaluate: { ...read('evaluate'), decode: raw('evaluate') }
-}
-
-export function newCall(
-  operation: CallOperation,
-  options: RequestOptions,
-  done: Call['done'],
-  now: number
-): Call {
-  const rule = CALLS[operation.kind] as CallRule<CallKind>
-  const needsLeader = !('node' in operation) && consistencyOf(operation) === 'strong'
-  return {
-    type: 'call',
-    at: 0,
-    slot: -1,
-    operation,
-    rule,
-    needsLeader,
-    done,
-    options,
-    startedAt: now,
-    deadline: now + options.timeoutMs,
-    cost: costOfCall(operation),
-    overloadedTimeouts: undefined,
-    state: 'waiting',
-    hold: undefined,
-    wakeAt: 0,
-    route: undefined,
-    plan: undefined,
-    body: rule.encode(operation),
-    ticket: undefined,
-    copies: [],
-    followerCopy: undefined,
-    inDoubt: false,
-    attempt: 0,
-    rejection: undefined,
-    hedgeMs: needsLeader ? Math.max(HEDGE_MS, rule.hedgeMs) : rule.hedgeMs,
-    rejectedBy: NO_NODES
-  }
 }

@@ -4,15 +4,9 @@ import { NO_BYTES } from '../../../base/protocol/bytes.ts'
 import type { Operation } from '../../../base/protocol/commands/command.ts'
 import { keyOf } from '../../../base/protocol/commands/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
-import type { Reply, RequestKind } from '../../../base/protocol/links/request.ts'
-import { ELECTION_MS } from '../../../base/protocol/timing.ts'
-import type { GroupRoute } from './call.ts'
+import type { RequestKind } from '../../../base/protocol/links/request.ts'
+import { type Answer, HEDGE_MS } from './call.ts'
 import type { CallKind } from './types.ts'
-
-/** The longest wait before a call first looks for another node. Its request stays valid. */
-export const HEDGE_MS = ELECTION_MS
-/** For long polls, and for calls that name their node. */
-export const NEVER = Number.POSITIVE_INFINITY
 
 export interface Query {
   readonly kind: CallKind
@@ -39,7 +33,7 @@ export function decoded<Kind extends CallKind, Fields>(
   kind: Kind,
   decode: (body: Uint8Array) => Fields
 ) {
-  return ({ body, applied }: Reply, { group }: GroupRoute) =>
+  return ({ reply: { body, applied }, route: { group } }: Answer) =>
     ({ ok: true, kind, group, applied, ...decode(body) }) as const
 }
 

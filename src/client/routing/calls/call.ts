@@ -7,6 +7,8 @@ import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import { rejectionReasonOf } from '../../../base/protocol/links/rejection-reason.ts'
 import type { Consistency, Reply, RequestKind } from '../../../base/protocol/links/request.ts'
 import type { ObservedExpiry } from '../../../base/protocol/reads/read.ts'
+import { ELECTION_MS } from '../../../base/protocol/timing.ts'
+import { costOfCall } from './cost.ts'
 import type { Ticket } from './session.ts'
 import type { TimerEntry } from './timer-queue.ts'
 import type { Plan } from './transaction-plan.ts'
@@ -18,6 +20,11 @@ import type {
   MinApplied,
   RequestOptions
 } from './types.ts'
+
+/** The longest wait before a call first looks for another node. Its request stays valid. */
+export const HEDGE_MS = ELECTION_MS
+/** For long polls, and for calls that name their node. */
+export const NEVER = Number.POSITIVE_INFINITY
 
 const NO_MINIMUM: MinApplied = { applied: 0 }
 
@@ -63,9 +70,13 @@ export interface Share {
  */
 export type CallState = 'waiting' | 'held' | 'sent' | 'backoff'
 
+type CallParts = Pick<Call, 'operation' | 'rule' | 'options' | 'done'>
+
 /** An operation in progress. Each request sent for it, first or retry, is called a copy. */
-export interface Call extends TimerEntry {
-  readonly type: 'call'
+export class Call implements TimerEntry {
+  readonly type = 'call'
+  at = 0
+  slot = -1
   readonly operation: CallOperation
   readonly rule: CallRule<CallKind>
   /** False if the call names its node, or if any replica may serve it. */
@@ -78,11 +89,11 @@ export interface Call extends TimerEntry {
   readonly cost: number
   /** Once it continues for its `waiter`: the consecutive deadlines at which it was refused. */
   overloadedTimeouts: number | undefined
-  state: CallState
+  state: CallState = 'waiting'
   /** While it is `held`: its group's part of the room, and since when its timeout has run. */
   hold: { readonly share: Share; since: number } | undefined
   /** When it is retried or hedged. */
-  wakeAt: number
+  wakeAt = 0
   /**
    * Undefined until the cluster map is known. For a transaction, the route of the group that
    * coordinates it.
@@ -93,69 +104,131 @@ export interface Call extends TimerEntry {
   body: Uint8Array | undefined
   /** The session and sequence number. Set when a mutation is first sent. */
   ticket: Ticket | undefined
-  copies: SentRequest[]
+  copies: SentRequest[] = []
   /** The first request of a strong get, if it went to a follower. Later ones go to the leader. */
   followerCopy: SentRequest | undefined
   /** The mutation may have been applied: a request was lost or had an unknown outcome. */
-  inDoubt: boolean
-  attempt: number
+  inDoubt = false
+  attempt = 0
   rejection: Reply | undefined
   /** After this time without a reply, the request is also sent to another node. */
   hedgeMs: number
   /** The replicas that have rejected this read since its last back-off. */
-  rejectedBy: readonly NodeId[]
+  rejectedBy = NO_NODES
+
+  constructor({ operation, rule, options, done }: CallParts, now: number) {
+    this.operation = operation
+    this.rule = rule
+    this.options = options
+    this.done = done
+    this.needsLeader = !('node' in operation) && consistencyOf(operation) === 'strong'
+    this.startedAt = now
+    this.deadline = now + options.timeoutMs
+    this.cost = costOfCall(operation)
+    this.body = rule.encode(operation)
+    this.hedgeMs = this.needsLeader ? Math.max(HEDGE_MS, rule.hedgeMs) : rule.hedgeMs
+  }
+
+  get isMutation(): boolean {
+    return this.rule.request === 'mutate'
+  }
+
+  /** A node that rejects large writes still accepts small ones. */
+  get isLargeWrite(): boolean {
+    return this.isMutation && commandBytes(this) >= LARGE_WRITE_BYTES
+  }
+
+  get mayApply(): boolean {
+    return this.isMutation && (this.inDoubt || this.copies.length > 0)
+  }
+
+  get isUnneeded(): boolean {
+    return this.options.isNeeded?.() === false && !this.mayApply
+  }
+
+  hasCopyAt(node: NodeId | undefined): boolean {
+    return this.copies.some((copy) => copy.node === node)
+  }
+
+  restartTimeout(isLeaderBusy: boolean, now: number): void {
+    if (this.options.keepsWaiting?.(isLeaderBusy)) this.deadline = now + this.options.timeoutMs
+  }
+
+  /** A held call has only waited its turn until the latest reply. A patient one gets that back. */
+  creditWait(answeredAt: number): void {
+    const { hold, options, state } = this
+    if (state !== 'held' || !hold || answeredAt <= hold.since) return
+    const waitedMs = answeredAt - hold.since
+    hold.since = answeredAt
+    options.onHeldProgress?.()
+    if (!options.isPatient) return
+    this.deadline += waitedMs
+    options.onPostponed?.(this.deadline)
+  }
 }
 
 /** The leader cache entry of one group. */
-export interface GroupRoute extends TimerEntry {
-  readonly type: 'route'
+export class GroupRoute implements TimerEntry {
+  readonly type = 'route'
+  at = 0
+  slot = -1
   readonly group: GroupId
   leader: NodeId | undefined
   /** While the leader is unknown, only this request is sent; other calls wait for its reply. */
   probe: SentRequest | undefined
   /** Consecutive failures to find the leader. */
-  redirects: number
+  redirects = 0
   /** No request is sent to the leader before this time. */
-  notBefore: number
+  notBefore = 0
   /** Selects the member to try next while the leader is unknown. */
-  cursor: number
+  cursor = 0
   /**
    * The highest applied index seen. Every mutation carries it, so none is sent until it is known.
    */
   knownApplied: number | undefined
   /** When a reply last had an applied index, at the earliest. */
-  knownAt: number
+  knownAt = 0
   appliedFetch: Fetch | undefined
   /** The highest applied index of any returned result. Session reads require at least this. */
-  minApplied: number
+  minApplied = 0
   observedExpiry: ObservedExpiry | undefined
   /** A node known to have applied `minApplied`. */
   minAppliedNode: NodeId | undefined
   /** For each follower that has rejected a strong get, when it may be sent another. */
-  readonly avoidedUntil: Map<NodeId, number>
+  readonly avoidedUntil = new Map<NodeId, number>()
   /** The latency of the last strong get that was served. */
-  strongGetMs: number
+  strongGetMs = 0
   /** When all members were last dialled for follower reads. */
-  dialledAt: number
-  readonly waiting: Set<Call>
+  dialledAt = Number.NEGATIVE_INFINITY
+  readonly waiting = new Set<Call>()
   /** Transactions that involve this group and are waiting for its `knownApplied`. */
-  readonly unencoded: Set<Call>
+  readonly unencoded = new Set<Call>()
+
+  constructor(group: GroupId) {
+    this.group = group
+  }
 }
 
 /**
  * A background request. With `route`, it fetches that group's applied index. Without `route`, it
  * fetches the cluster map.
  */
-export interface Fetch extends TimerEntry {
-  readonly type: 'fetch'
+export class Fetch implements TimerEntry {
+  readonly type = 'fetch'
+  at = 0
+  slot = -1
   readonly route: GroupRoute | undefined
   /** The requests in flight, oldest first. The first reply to any of them counts. */
-  requests: readonly SentRequest[]
+  requests: readonly SentRequest[] = []
   /** Whether the latest attempt has sent a request that is still unanswered. */
-  isWaiting: boolean
+  isWaiting = false
   /** No call needs the result yet, so the fetch is not retried. */
-  isPrefetch: boolean
-  attempt: number
+  isPrefetch = false
+  attempt = 0
+
+  constructor(route?: GroupRoute) {
+    this.route = route
+  }
 }
 
 /** How the router handles one kind of call. */
@@ -170,28 +243,18 @@ export interface CallRule<Kind extends CallKind> {
   /** Returns undefined for a command, which needs a sequence number before it is encoded. */
   readonly encode: (call: CallOf<Kind>) => Uint8Array | undefined
   /** Decodes an `ok` reply. Throws Malformed. */
-  readonly decode: (
-    reply: Reply,
-    route: GroupRoute,
-    call: Call,
-    partitions: number
-  ) => CallOutcome<Kind>
+  readonly decode: (answer: Answer<Kind>) => CallOutcome<Kind>
 }
 
-export function isMutation({ rule }: Call): boolean {
-  return rule.request === 'mutate'
-}
-
-/** A node that rejects large writes still accepts small ones. */
-export const isLargeWrite = (call: Call): boolean =>
-  isMutation(call) && commandBytes(call) >= LARGE_WRITE_BYTES
-
-/**
- * Whether the call is repeated after `overloaded`. A large write always is, because failing it
- * would only make an HTTP caller upload it again.
- */
-export function retriesOverload(call: Call): boolean {
-  return call.options.queues || (call.operation.kind === 'mutate' && isLargeWrite(call))
+/** A reply to one of a call's requests. */
+export interface Answer<Kind extends CallKind = CallKind> {
+  readonly call: Call & { readonly operation: CallOf<Kind> }
+  readonly route: GroupRoute
+  readonly node: NodeId
+  readonly reply: Reply
+  readonly partitions: number
+  /** Whether only the leader could have served the request. */
+  readonly isForLeader: boolean
 }
 
 function commandBytes({ body, operation }: Call): number {
@@ -218,29 +281,6 @@ export function minAppliedIn(
     : (byGroup.get(group) ?? NO_MINIMUM)
 }
 
-export function mayApply(call: Call): boolean {
-  return isMutation(call) && (call.inDoubt || call.copies.length > 0)
-}
-
-export const isUnneeded = (call: Call): boolean =>
-  call.options.isNeeded?.() === false && !mayApply(call)
-
-export function restartTimeout(call: Call, isLeaderBusy: boolean, now: number): void {
-  if (call.options.keepsWaiting?.(isLeaderBusy)) call.deadline = now + call.options.timeoutMs
-}
-
-/** A held call has only waited its turn until the latest reply. A patient one gets that time back. */
-export function creditWait(call: Call, answeredAt: number): void {
-  const { hold, options, state } = call
-  if (state !== 'held' || !hold || answeredAt <= hold.since) return
-  const waitedMs = answeredAt - hold.since
-  hold.since = answeredAt
-  options.onHeldProgress?.()
-  if (!options.isPatient) return
-  call.deadline += waitedMs
-  options.onPostponed?.(call.deadline)
-}
-
 /** The failure of a call that has too little time left for a request. */
 export function lateFailure(call: Call, now: number): Failure {
   if (now > call.startedAt || call.rejection !== undefined) return deadlineFailure(call, '')
@@ -254,7 +294,7 @@ export function deadlineFailure(call: Call, problem: string): Failure {
   if (code === 'not_leader' && call.copies.some(({ node }) => node === leader))
     call.rejection = undefined
   const last = describeLastError(call, problem)
-  if (mayApply(call)) return unknownOutcome(`no reply arrived ${within}${last}`)
+  if (call.mayApply) return unknownOutcome(`no reply arrived ${within}${last}`)
   if (call.state === 'held') return NOT_ADMITTED
   if (call.rejection?.code === 'overloaded')
     return overloaded(`the request was not accepted ${within}${last}`, call.rejection)
@@ -266,7 +306,7 @@ export function deadlineFailure(call: Call, problem: string): Failure {
 export function rejectionFailure(call: Call, reply: Reply): Failure {
   const code =
     reply.code !== '' && reply.code in CODES ? (reply.code as Failure['code']) : 'internal'
-  if (mayApply(call))
+  if (call.mayApply)
     return unknownOutcome(
       `the write was sent more than once: one attempt was rejected (${code}), another got no reply`
     )
@@ -296,12 +336,12 @@ export function localRejection(code: Reply['code'], message: string, waitMs: num
 }
 
 export function cancelFailure(call: Call): Failure {
-  return interruption(call, isMutation(call) ? CANCELLED : failure('timeout', CANCELLED.message))
+  return interruption(call, call.isMutation ? CANCELLED : failure('timeout', CANCELLED.message))
 }
 
 /** Returns `failed`, unless the call is a write that may have been applied. */
 export const interruption = (call: Call, failed: Failure): Failure =>
-  mayApply(call) ? unknownOutcome(failed.message) : failed
+  call.mayApply ? unknownOutcome(failed.message) : failed
 
 export function unknownOutcome(problem: string): Failure {
   const message = `${problem}. ${CODES.unknown_outcome.advice}`

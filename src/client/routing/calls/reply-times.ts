@@ -1,5 +1,4 @@
-import { type Call, isMutation, mayApply } from './call.ts'
-import { HEDGE_MS, NEVER } from './call-rules.ts'
+import { type Call, HEDGE_MS, NEVER } from './call.ts'
 import type { CallKind } from './types.ts'
 
 /** How often a call asks who leads while its reply is overdue. It uses the answer next time. */
@@ -34,7 +33,7 @@ export class ReplyTimes {
 
   /** Whether `close` would likely cancel the write in flight. A lock is worth that risk. */
   outlastsClose(call: Call, now: number): boolean {
-    if (this.closesAt === NEVER || !isMutation(call) || mayApply(call)) return false
+    if (this.closesAt === NEVER || !call.isMutation || call.mayApply) return false
     const { kind } = call.operation
     const replyMs = this.#usualMs[kind] || (this.#latestMs[kind] ?? 0)
     const neededMs = replyMs + Math.min(replyMs, CLOSE_MARGIN_MS)
@@ -47,9 +46,9 @@ export class ReplyTimes {
    */
   isTooLate(call: Call, at: number): boolean {
     const isRefused = call.rejection?.code === 'overloaded'
-    if (!isRefused && !(isMutation(call) && call.options.queues)) return false
+    if (!isRefused && !(call.isMutation && call.options.queues)) return false
     const { keepsWaiting, timeoutMs, wholeTimeoutMs = timeoutMs } = call.options
-    if (keepsWaiting !== undefined || mayApply(call)) return false
+    if (keepsWaiting !== undefined || call.mayApply) return false
     const replyMs = 2 * (this.#usualMs[call.operation.kind] ?? 0)
     const retryMs = Math.min(
       RETRY_MS_MAX,

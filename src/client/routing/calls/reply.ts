@@ -15,7 +15,6 @@ import { LOG_REPLY } from '../../../base/protocol/commit/log-read.ts'
 import type { TransactionRef } from '../../../base/protocol/commit/transaction.ts'
 import { failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import type { Reply } from '../../../base/protocol/links/request.ts'
 import type { EncodedRead } from '../../../base/protocol/reads/get-many.ts'
 import { decodeMergedReply } from '../../../base/protocol/reads/merged-scan.ts'
 import {
@@ -24,28 +23,22 @@ import {
   type ObservedExpiry
 } from '../../../base/protocol/reads/read.ts'
 import { SCAN_PAGE, type ScanEntry } from '../../../base/protocol/reads/scan.ts'
-import { type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.ts'
+import { type Answer, type Call, consistencyOf, type GroupRoute, minAppliedOf } from './call.ts'
 import { causeOf, groupOf, resultsOf } from './transaction-plan.ts'
-import type { CallOf, CallOutcome, ObservedGroup, ScannedGroup } from './types.ts'
+import type { CallOutcome, ObservedGroup, ScannedGroup } from './types.ts'
 
 export const decodeResult = (body: Uint8Array): Result => RESULT.decode(body)
 
-export function readMutation(
-  { applied, body }: Reply,
-  { group }: GroupRoute
-): CallOutcome<'mutate'> {
-  const result = STORED_RESULT.decode(body)
+export function readMutation({ reply, route }: Answer): CallOutcome<'mutate'> {
+  const result = STORED_RESULT.decode(reply.body)
   if (result.type === 'known' || result.type === 'anchored')
     throw new Malformed('a write got the result of a transaction')
-  return { ok: true, kind: 'mutate', result, group, applied }
+  return { ok: true, kind: 'mutate', result, group: route.group, applied: reply.applied }
 }
 
-export function readWriteBatch(
-  { applied, body }: Reply,
-  { group }: GroupRoute,
-  { operation }: Call
-): CallOutcome<'write-batch'> {
-  const { writes } = (operation as CallOf<'write-batch'>).operation
+export function readWriteBatch({ reply, route, call }: Answer<'write-batch'>) {
+  const { writes } = call.operation.operation
+  const { applied, body } = reply
   const batched = decodeResult(body)
   if (batched.type !== 'batched' || batched.results.length !== writes.length)
     throw new Malformed('the results do not match the batch')
@@ -53,33 +46,26 @@ export function readWriteBatch(
     const own = batched.results[i]
     return write && own && ({ ok: true, kind: 'mutate', group: write.group, ...own } as const)
   })
-  return { ok: true, kind: 'write-batch', group, applied, outcomes }
+  return { ok: true, kind: 'write-batch', group: route.group, applied, outcomes } as const
 }
 
-export function readClaim(
-  { applied, body }: Reply,
-  { group }: GroupRoute,
-  _call: Call,
-  partitions: number
-): CallOutcome<'claim'> {
-  const result = STORED_RESULT.decode(body)
-  if (result.type === 'known')
-    return { ok: true, kind: 'stored', result, group, applied, partitions }
-  const served = { ok: true, kind: 'mutate', group, applied } as const
+export function readClaim({ reply, route, partitions }: Answer): CallOutcome<'claim'> {
+  const result = STORED_RESULT.decode(reply.body)
+  const served = { ok: true, kind: 'mutate', group: route.group, applied: reply.applied } as const
+  if (result.type === 'known') return { ...served, kind: 'stored', result, partitions }
   if (result.type !== 'anchored') return { ...served, result }
   return { ...served, result: { type: 'done' }, anchor: result.anchor }
 }
 
-export function readLock(
-  { applied, body }: Reply,
-  { group }: GroupRoute
-): CallOutcome<'mutate-lock'> {
+export function readLock({ reply: { applied, body }, route }: Answer): CallOutcome<'mutate-lock'> {
   const result = decodeResult(body)
-  if (isLockResult(result)) return { ok: true, kind: 'mutate-lock', result, group, applied }
-  if (result.type !== 'refused')
+  if (result.type === 'refused') return refused(result.reason)
+  if (!isLockResult(result))
     throw new Malformed(`unexpected result of a lock operation: ${result.type}`)
-  return { ok: false, failure: failure('invalid_argument', result.reason) }
+  return { ok: true, kind: 'mutate-lock', result, group: route.group, applied }
 }
+
+const refused = (why: string) => ({ ok: false, failure: failure('invalid_argument', why) }) as const
 
 function isLockResult(result: Result): result is LockResult {
   return Object.hasOwn(LOCK_RESULTS, result.type)
@@ -91,11 +77,8 @@ export function readWaitEnd(body: Uint8Array): Granted | Lost {
   throw new Malformed(`unexpected result of a lock wait: ${result.type}`)
 }
 
-export function readGet(
-  { applied, body, waitMs }: Reply,
-  route: GroupRoute,
-  call: Call
-): CallOutcome<'get'> {
+export function readGet({ reply, route, call }: Answer): CallOutcome<'get'> {
+  const { applied, body, waitMs } = reply
   const { group } = route
   const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
   const { record, observedExpiry, absentSince } = decodeRead(body)
@@ -121,20 +104,14 @@ const decodeKeyRead = ({ group, applied, read }: EncodedRead) => ({
   record: decodeRead(read).record
 })
 
-export function readLogReply(
-  { applied, body }: Reply,
-  { group }: GroupRoute
-): CallOutcome<'log-read'> {
-  const reply = LOG_REPLY.decode(body)
-  const reads = reply.reads.map((read) => read && decodeKeyRead(read))
-  return { ok: true, kind: 'log-read', group, applied, ...reply, reads }
+export function readLogReply({ reply, route }: Answer): CallOutcome<'log-read'> {
+  const read = LOG_REPLY.decode(reply.body)
+  const reads = read.reads.map((one) => one && decodeKeyRead(one))
+  return { ok: true, kind: 'log-read', group: route.group, applied: reply.applied, ...read, reads }
 }
 
-export function readScan(
-  { applied, waitMs, body }: Reply,
-  route: GroupRoute,
-  call: Call
-): CallOutcome<'scan'> {
+export function readScan({ reply, route, call }: Answer): CallOutcome<'scan'> {
+  const { applied, waitMs, body } = reply
   const whole = SCAN_PAGE.decode(body)
   const seen = observedExpiryOf(call, route)
   const entries = seen && whole.entries.filter((entry) => !isKnownExpired(entry, seen))
@@ -144,14 +121,8 @@ export function readScan(
   return { ok: true, kind: 'scan', page, group: route.group, applied, observedExpiry, stalenessMs }
 }
 
-export function readMergedScan(
-  { body }: Reply,
-  _route: GroupRoute,
-  call: Call,
-  partitions: number
-): CallOutcome<'merged-scan'> {
-  const operation = call.operation as CallOf<'merged-scan'>
-  const { served, entries, next } = decodeMergedReply(operation, body)
+export function readMergedScan({ reply, call: { operation }, partitions }: Answer<'merged-scan'>) {
+  const { served, entries, next } = decodeMergedReply(operation, reply.body)
   const groups: ScannedGroup[] = []
   const unserved: GroupId[] = []
   const seenExpiries = new Map<GroupId, ObservedExpiry>()
@@ -168,7 +139,7 @@ export function readMergedScan(
     return seen === undefined || !isKnownExpired(entry, seen)
   }
   const page = { entries: seenExpiries.size === 0 ? entries : entries.filter(isShown), next }
-  return { ok: true, kind: 'merged-scan', page, groups, unserved, stalenessMs, partitions }
+  return { ok: true, kind: 'merged-scan', page, groups, unserved, stalenessMs, partitions } as const
 }
 
 /**
@@ -181,12 +152,9 @@ function observedExpiryOf({ operation }: Call, route: GroupRoute): ObservedExpir
     : undefined
 }
 
-export function readTransaction(
-  { applied, body }: Reply,
-  route: GroupRoute,
-  call: Call,
-  partitions: number
-): CallOutcome<'transact'> {
+export function readTransaction(answer: Answer): CallOutcome<'transact'> {
+  const { reply, route, call, partitions } = answer
+  const { applied, body } = reply
   const id = transactionOf(call)
   const result = decodeResult(body)
   if (id === undefined || call.plan === undefined)
@@ -211,7 +179,7 @@ export function readTransaction(
     case 'not-run':
       return { ok: true, kind: 'stored', result, ...anchor, partitions }
     case 'refused':
-      return { ok: false, failure: failure('invalid_argument', result.reason) }
+      return refused(result.reason)
     default:
       throw new Malformed(`unexpected result of a transaction: ${result.type}`)
   }

@@ -1,5 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Random } from '../../../base/platform/random.ts'
+import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { DialFailure } from '../../../base/transport/transport.ts'
 import { backOff } from '../calls/retry.ts'
@@ -19,6 +20,10 @@ const RELAY_DIALS_MAX = 3
 const SEED_WAIT_MS = 500
 /** A link that closes within this time is flapping. */
 const FLAP_MS = 1_000
+/** A link that is replaced within this time, as for a new token, causes no outage. */
+const RECONNECT_MS = 1_000
+/** Longer than a node holds a short poll, so a client that watches keys sends no heartbeats. */
+const LINK_HEARTBEAT_MS = 4_000
 
 /** A complete handshake takes up to this many times as long as one that is rejected. */
 const HANDSHAKE_FACTOR = 3
@@ -72,7 +77,17 @@ interface LinkHistory {
 /** `relayed`: reachable through another node. `lost`: unreachable and not being dialled. */
 export type Reachability = 'linked' | 'relayed' | 'dialling' | 'lost'
 
+export interface Outage extends Failure {
+  readonly isFirstAttempt?: true
+}
+
 export class Connections {
+  /** When the latest reply arrived. */
+  heardAt = Number.NEGATIVE_INFINITY
+  /** Unlike `rejection`, it lasts while the client dials again. */
+  lastRejection: Failure | undefined
+  /** When the latest outage began. A link that has brought no reply does not interrupt it. */
+  #lostAt = Number.NEGATIVE_INFINITY
   readonly #links = new Set<NodeId>()
   readonly #histories = new Map<NodeId, LinkHistory>()
   readonly #dials = new Map<string, Dial>()
@@ -136,6 +151,7 @@ export class Connections {
   onLinkUp(node: NodeId, now: number): void {
     this.#links.add(node)
     this.#isRejected = false
+    this.lastRejection = undefined
     this.relays.onLinkUp(node)
     this.#histories.set(node, { upAt: now, flaps: this.#histories.get(node)?.flaps ?? 0, until: 0 })
     for (const [address, dial] of this.#dials) {
@@ -147,6 +163,7 @@ export class Connections {
   onLinkDown(node: NodeId, now: number): void {
     this.#links.delete(node)
     this.#linkedAt = now
+    if (this.heardAt >= this.#lostAt) this.#lostAt = now
     const history = this.#histories.get(node)
     if (history !== undefined) {
       history.flaps = now - history.upAt < FLAP_MS ? history.flaps + 1 : 0
@@ -192,9 +209,20 @@ export class Connections {
     }
   }
 
-  /** Whether there has been no link yet, and a seed has not failed yet. */
-  get isFirstAttempt(): boolean {
-    return this.#histories.size === 0 && this.#seeds.some((it) => !this.#dials.get(it)?.failures)
+  isHeartbeatDue(now: number): boolean {
+    return this.heardAt <= this.#lostAt || now - this.heardAt >= LINK_HEARTBEAT_MS
+  }
+
+  outage(now: number): Outage | undefined {
+    if (this.#links.size > 0) return undefined
+    if (this.lastRejection || now - this.#lostAt < RECONNECT_MS) return this.lastRejection
+    const hasUntriedSeed = this.#seeds.some((seed) => !this.#dials.get(seed)?.failures)
+    if (this.#histories.size > 0 || !hasUntriedSeed) return this.unreachable
+    return { ...failure('unavailable', 'the client has not connected yet'), isFirstAttempt: true }
+  }
+
+  get unreachable(): Failure {
+    return failure('unavailable', `no node can be reached${this.dialErrors}`)
   }
 
   get haveAllSeedsFailed(): boolean {

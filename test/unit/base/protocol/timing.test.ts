@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { TIMEOUT_MS_DEFAULT } from '../../../../src/base/protocol/limits.ts'
 import * as t from '../../../../src/base/protocol/timing.ts'
-import { HEDGE_MS } from '../../../../src/client/routing/calls/call-rules.ts'
+import { HEDGE_MS } from '../../../../src/client/routing/calls/call.ts'
 import { SILENCE_MS } from '../../../../src/client/routing/links/link-speeds.ts'
 import { LISTEN_MS, REMOTE_LISTEN_MS } from '../../../../src/core/mesh/membership/formation.ts'
 import { NODE_LIMITS } from '../../../../src/core/runtime/limits.ts'

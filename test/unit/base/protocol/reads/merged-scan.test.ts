@@ -8,7 +8,7 @@ import {
   encodeMergedScan,
   type MergedPage
 } from '../../../../../src/base/protocol/reads/merged-scan.ts'
-import type { Call, GroupRoute } from '../../../../../src/client/routing/calls/call.ts'
+import type { Answer } from '../../../../../src/client/routing/calls/call.ts'
 import { readMergedScan } from '../../../../../src/client/routing/calls/reply.ts'
 import { groupOf } from '../../../../../src/client/routing/calls/transaction-plan.ts'
 
@@ -56,12 +56,8 @@ test('a session hides the keys that it has seen expire, in their partition only'
   const seen = groups.map((one) => (one.group === 2 ? { ...one, observedExpiry: EXPIRY } : one))
   const operation = { kind: 'merged-scan', ...REQUEST, groups: seen, consistency: 'session' }
   const reply = { body: encodeMergedReply(PAGE) } as Reply
-  const outcome = readMergedScan(
-    reply,
-    {} as GroupRoute,
-    { operation } as unknown as Call,
-    PARTITIONS
-  )
+  const answer = { reply, call: { operation }, partitions: PARTITIONS }
+  const outcome = readMergedScan(answer as unknown as Answer<'merged-scan'>)
   const entries = PAGE.entries.filter(({ group }) => group === 1).map(({ entry }) => entry)
   expect([0, PAGE.entries.length]).not.toContain(entries.length)
   expect(outcome).toMatchObject({ page: { entries }, unserved: [3] })

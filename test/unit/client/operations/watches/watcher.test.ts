@@ -6,11 +6,7 @@ import {
   type WatchItem
 } from '../../../../../src/client/operations/watches/open-watch.ts'
 import type { WatchContext } from '../../../../../src/client/operations/watches/watch-context.ts'
-import {
-  isCompacted,
-  newWatchedPartition,
-  recordMiss
-} from '../../../../../src/client/operations/watches/watched-partition.ts'
+import { WatchedPartition } from '../../../../../src/client/operations/watches/watched-partition.ts'
 import type { WatchSpec } from '../../../../../src/client/operations/watches/watcher.ts'
 import { WatchIterator } from '../../../../../src/client/watches/watch.ts'
 import { cursorAt, EVERYTHING, pageOf, putAt, watchContext } from './watch-context.ts'
@@ -61,14 +57,14 @@ const MEMBERS = ['a', 'b', 'c']
 
 /** Evaluates `isCompacted` at `times`; two replicas have compacted, the third reports `verdict`. */
 function compactedAt(
-  verdict: Parameters<typeof recordMiss>[2],
+  verdict: Parameters<WatchedPartition['onMiss']>[1],
   times: readonly number[]
 ): boolean[] {
-  const feed = newWatchedPartition(1, { position: 7 })
-  recordMiss(feed, 'a', 'compacted', 0)
-  recordMiss(feed, 'b', 'compacted', 0)
-  recordMiss(feed, 'c', verdict, 0)
-  return times.map((now) => isCompacted(feed, MEMBERS, { now }))
+  const feed = new WatchedPartition(1, { position: 7 })
+  feed.onMiss('a', 'compacted', 0)
+  feed.onMiss('b', 'compacted', 0)
+  feed.onMiss('c', verdict, 0)
+  return times.map((now) => feed.isCompacted(MEMBERS, now))
 }
 
 test('an unavailable replica gets 3 s once all others have compacted', () => {
@@ -79,15 +75,15 @@ test('an unavailable replica gets 3 s once all others have compacted', () => {
 })
 
 test('after an outage of all replicas, the 3 s start at the first compacted', () => {
-  const feed = newWatchedPartition(1, { position: 7 })
-  for (const member of MEMBERS) recordMiss(feed, member, 'silent', 0)
-  for (const member of ['a', 'b']) recordMiss(feed, member, 'compacted', 60_000)
+  const feed = new WatchedPartition(1, { position: 7 })
+  for (const member of MEMBERS) feed.onMiss(member, 'silent', 0)
+  for (const member of ['a', 'b']) feed.onMiss(member, 'compacted', 60_000)
   const times = [60_000, 62_999, 63_000]
-  expect(times.map((now) => isCompacted(feed, MEMBERS, { now }))).toEqual([false, false, true])
+  expect(times.map((now) => feed.isCompacted(MEMBERS, now))).toEqual([false, false, true])
 })
 
 test('a watch keeps waiting if no replica has compacted', () => {
-  const feed = newWatchedPartition(1, { position: 7 })
-  for (const member of MEMBERS) recordMiss(feed, member, 'elsewhere', 0)
-  expect(isCompacted(feed, MEMBERS, { now: 60_000 })).toBe(false)
+  const feed = new WatchedPartition(1, { position: 7 })
+  for (const member of MEMBERS) feed.onMiss(member, 'elsewhere', 0)
+  expect(feed.isCompacted(MEMBERS, 60_000)).toBe(false)
 })
