@@ -88,7 +88,6 @@ import {
   leftCallback,
   outsideTransactions
 } from './operations/callback-context.ts'
-import type { LockManager } from './operations/locks/lock-manager.ts'
 import type { LockOutcome } from './operations/locks/lock-renewal.ts'
 import { WriteOrder } from './operations/order/write-order.ts'
 import { type ReadManyOutcome, readMany } from './operations/transactions/consistent-get.ts'
@@ -144,7 +143,7 @@ const PUT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, ...EXPIRY_OPTIONS,
 const INCREMENT_OPTIONS: readonly OptionName[] = [...WRITE_OPTIONS, ...COUNTER_OPTIONS]
 /** The default timeout of `kv.transaction`, for all attempts together. */
 const CALLBACK_TIMEOUT_MS = 30_000
-const CLOSED = 'the client is closed; connect again'
+const CLOSED = failure('closed', 'the client is closed; connect again')
 
 /** Provided by `connect` for a remote client, and by `createNode` for an embedded node. */
 interface ClientBackend extends ClientLinks, Pick<RequestRouter, 'close'> {
@@ -161,64 +160,58 @@ export function openKeyMesh<V = unknown>(
   defaults: Defaults,
   codec: Codec<V> = jsonOrText<V>()
 ): KeyMesh<V> {
+  const { context } = backend
   const pending = new WaitGroup()
-  const shared = {
-    isClosed: false,
+  const watches: Client<V>['watches'] = new Set()
+  let isClosed = false
+  return new KeyMeshClient({
+    context,
+    defaults,
+    links: backend,
+    namespace: new Namespace(codec),
+    timeoutMs: defaults.timeoutMs,
     pending,
-    writes: new WriteOrder(backend.context, pending),
-    backend,
-    locks: backend.context.locks,
-    runtime: runtimeOf(backend.context),
-    watches: new Set<never>()
-  }
-  return new KeyMeshClient(backend.context, defaults, new Namespace(codec), shared)
+    watches,
+    writes: new WriteOrder(context, pending),
+    runtime: runtimeOf(context),
+    isClosed: () => isClosed,
+    checkOpen: () => {
+      if (isClosed) throw errorOf(CLOSED)
+    },
+    close: () => {
+      isClosed = true
+      for (const watch of watches) void watch.return()
+      return closeGracefully({ context, backend, locks: context.locks, pending }, CLOSED)
+    }
+  })
 }
 
-interface SharedState {
-  readonly backend: ClientBackend
-  isClosed: boolean
-  /** Running operations that consist of several requests; `close` waits for them. */
-  readonly pending: WaitGroup
+/** The namespaces of a client differ only in `namespace`. */
+interface Client<V> extends ClientInternals<V> {
+  readonly defaults: Defaults
   readonly writes: WriteOrder
-  readonly locks: LockManager
   readonly runtime: Runtime
-  readonly watches: ClientInternals<unknown>['watches']
+  close(): Promise<void>
 }
 
 /** The `Pick` makes the compiler ask for a public method for each type of write. */
 class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['type']> {
+  readonly #client: Client<V>
   readonly #context: CallContext
-  readonly #defaults: Defaults
   readonly #namespace: Namespace<V>
-  readonly #shared: SharedState
 
-  constructor(
-    context: CallContext,
-    defaults: Defaults,
-    namespace: Namespace<V>,
-    shared: SharedState
-  ) {
-    this.#context = context
-    this.#defaults = defaults
-    this.#namespace = namespace
-    this.#shared = shared
+  constructor(client: Client<V>) {
+    this.#client = client
+    this.#context = client.context
+    this.#namespace = client.namespace
   }
 
   get [INTERNALS](): ClientInternals<V> {
-    return {
-      context: this.#context,
-      links: this.#shared.backend,
-      namespace: this.#namespace,
-      timeoutMs: this.#defaults.timeoutMs,
-      pending: this.#shared.pending,
-      watches: this.#shared.watches,
-      isClosed: () => this.#shared.isClosed,
-      checkOpen: () => void this.#checkOptions(undefined, [])
-    }
+    return this.#client
   }
 
   get runtime(): Runtime {
-    return this.#shared.runtime
+    return this.#client.runtime
   }
 
   async get<T extends V = V>(key: Key, options?: GetOptions): Promise<T | undefined> {
@@ -305,12 +298,8 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   ): Promise<{ [I in keyof O]: ResultOf<O[I], V> }> {
     const checked = this.#checkOptions(options, TRANSACTION_OPTIONS)
     const prepared = parseSteps(this.#namespace, ops, { allowGets: false })
-    const request = {
-      if: [],
-      steps: stepsOf(prepared),
-      otherwise: [],
-      allowsLowDisk: checked.allowLowDisk
-    }
+    const steps = stepsOf(prepared)
+    const request = { if: [], steps, otherwise: [], allowsLowDisk: checked.allowLowDisk }
     refuseInTransaction(this.#context, 'batch')
     const { results } = await this.#transact(request, checked)
     return decodeResults(prepared, results) as { [I in keyof O]: ResultOf<O[I], V> }
@@ -354,7 +343,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const start = (timeoutMs: number): Promise<R> =>
       runCallback(this.#context, callback, { ...shared, timeoutMs }).catch(throwWithCallers)
     const limits = { ...this.#limitsOf(checked, CALLBACK_TIMEOUT_MS), queues: true }
-    return await this.#shared.pending.track(() =>
+    return await this.#client.pending.track(() =>
       runAdmitted(this.#context.window, limits, signal, start)
     )
   }
@@ -369,18 +358,18 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   ): AsyncIterableIterator<Entry<T>>
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
   scan<T extends V = V>(options: ScanOptions = {}): AsyncIterableIterator<Entry<T> | KeyEntry> {
-    if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
+    this.#client.checkOpen()
     const { signal, timeout, consistency, ...scanOptions } = checkScan(options)
     const range = { ...options }
     const queryOf = () => ({
       ...scanOptions,
       ...scanTarget(this.#namespace, range, partitionCount(this.#context)),
-      consistency: consistency ?? this.#defaults.consistency
+      consistency: consistency ?? this.#client.defaults.consistency
     })
     const decode = scanDecoder<V, T>(this.#namespace, scanOptions.keysOnly)
     const attempt = this.#attemptFor(consistency)
     if (attempt) return joinScan(attempt, queryOf(), { signal, timeout, decode })
-    const timeoutMs = timeout ?? this.#defaults.timeoutMs
+    const timeoutMs = timeout ?? this.#client.timeoutMs
     const query = this.#context.map
       ? queryOf()
       : () => awaitMap(this.#context, { timeoutMs, signal }).then(queryOf)
@@ -390,7 +379,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async count(options: CountOptions = {}): Promise<number> {
     if (this.#attemptFor(options?.consistency) === undefined)
-      return await countKeys(this[INTERNALS], options, this.#defaults.consistency)
+      return await countKeys(this.#client, options, this.#client.defaults.consistency)
     checkNames(options, [...BOUNDS, ...READ_OPTIONS])
     let count = 0
     for await (const _ of this.scan({ ...options, keysOnly: true })) count++
@@ -399,23 +388,23 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async snapshot(options: SnapshotOptions = {}): Promise<Snapshot<V>> {
     refuseInTransaction(this.#context, 'snapshot')
-    return await openSnapshot(this[INTERNALS], options)
+    return await openSnapshot(this.#client, options)
   }
 
   async clear(options: ClearOptions): Promise<Cleared> {
     refuseInTransaction(this.#context, 'clear')
-    return await this.#shared.pending.track(() => clearRange(this[INTERNALS], options))
+    return await this.#client.pending.track(() => clearRange(this.#client, options))
   }
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W> {
     const namespace = this.#namespace.child(prefix, options)
-    return new KeyMeshClient(this.#context, this.#defaults, namespace, this.#shared)
+    return new KeyMeshClient({ ...this.#client, namespace })
   }
 
   redis(database?: number): RedisDatabase {
     const deps: RedisReaderDeps = {
       context: this.#context,
-      timeoutMs: this.#defaults.timeoutMs,
+      timeoutMs: this.#client.timeoutMs,
       pagingCall: `kv.redis(${database ?? ''}).pages(key)`,
       fullKey: (key) => this.#namespace.fullKey(key),
       checkOptions: (options) => this.#checkOptions(options, CALL_OPTIONS)
@@ -424,7 +413,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   }
 
   async lock(key: Key, options?: LockOptions): Promise<Lock> {
-    if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
+    this.#client.checkOpen()
     const { signal, timeout, request, within } = checkLockOptions(options)
     const fullKey = this.#namespace.fullKey(key)
     const keyCopy = typeof key === 'string' ? key : new Uint8Array(key)
@@ -432,11 +421,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       if (equalBytes(within.fullKey, fullKey)) return within.share()
       throw invalid('the option "within" must be a lock on the same key')
     }
-    const call = { timeoutMs: timeout ?? this.#defaults.timeoutMs, isPatient: !timeout }
+    const call = { timeoutMs: timeout ?? this.#client.timeoutMs, isPatient: !timeout }
     const { grant } = await toPromise(signal, (done: (outcome: LockOutcome) => void) =>
-      this.#shared.locks.acquire({ ...request, key: fullKey }, call, done)
+      this.#context.locks.acquire({ ...request, key: fullKey }, call, done)
     )
-    return new LockHandle(keyCopy, this.#shared.locks.hold(grant, call))
+    return new LockHandle(keyCopy, this.#context.locks.hold(grant, call))
   }
 
   async lockStatus(key: Key, options?: CallOptions): Promise<LockStatus> {
@@ -450,22 +439,15 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   ): AsyncIterableIterator<Change<T>>
   watch<T extends V = V>(options: InitialWatchOptions): AsyncIterableIterator<WatchEvent<T>>
   watch<T extends V = V>(options: WatchOptions): AsyncIterableIterator<WatchEvent<T>> {
-    return iterateWatch(this[INTERNALS], options)
+    return iterateWatch(this.#client, options)
   }
 
   changes<T extends V = V>(options: ChangesOptions = {}): AsyncIterableIterator<ChangeBatch<T>> {
-    return iterateChanges(this[INTERNALS], options)
+    return iterateChanges(this.#client, options)
   }
 
   close(): Promise<void> {
-    const { locks, pending, watches } = this.#shared
-    const closed = failure('closed', CLOSED)
-    this.#shared.isClosed = true
-    for (const watch of watches) void watch.return()
-    return closeGracefully(
-      { context: this.#context, backend: this.#shared.backend, locks, pending },
-      closed
-    )
+    return this.#client.close()
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -474,22 +456,22 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   /** Validates the options, and throws `closed` if the client has been closed. */
   #checkOptions(options: ReadOptions | undefined, names: readonly OptionName[]): CheckedOptions {
-    if (this.#shared.isClosed) throw errorOf(failure('closed', CLOSED))
+    this.#client.checkOpen()
     return checkOptions(options, names)
   }
 
   /** The transaction that a read joins. */
-  #attemptFor(consistency = this.#defaults.consistency): Attempt | undefined {
+  #attemptFor(consistency = this.#client.defaults.consistency): Attempt | undefined {
     return consistency === 'strong' ? enclosingAttempt(this.#context) : undefined
   }
 
   get #writes(): WriteOrder {
-    return this.#shared.writes.within(leftCallback(this.#context))
+    return this.#client.writes.within(leftCallback(this.#context))
   }
 
   async #read(key: Key, options: GetOptions | undefined): Promise<ReadRecord | undefined> {
     const checked = this.#checkOptions(options, GET_OPTIONS)
-    const consistency = checked.consistency ?? this.#defaults.consistency
+    const consistency = checked.consistency ?? this.#client.defaults.consistency
     const fullKey = this.#namespace.fullKey(key)
     const attempt = this.#attemptFor(consistency)
     if (attempt) return (await joinRead(attempt, [fullKey], checked))[0]
@@ -531,7 +513,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     keys: readonly Uint8Array[],
     checked: CheckedOptions
   ): Promise<readonly (ReadRecord | undefined)[]> {
-    const { signal, timeout, consistency = this.#defaults.consistency } = checked
+    const { signal, timeout, consistency = this.#client.defaults.consistency } = checked
     const attempt = this.#attemptFor(consistency)
     if (attempt) return await joinRead(attempt, keys, { signal, timeout })
     const limits = { ...this.#limitsOf(checked), queues: true }
@@ -544,7 +526,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       )
     const start = (done: (read: ReadManyOutcome) => void): (() => void) =>
       this.#context.window.run<ReadManyOutcome>(limits, keys.length * KEY_COST, read, done)
-    return (await this.#shared.pending.track(() => toPromise(signal, start))).records
+    return (await this.#client.pending.track(() => toPromise(signal, start))).records
   }
 
   #transact(
@@ -566,9 +548,9 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   #limitsOf(
     { timeout, retryOverloaded }: CheckedOptions,
-    defaultMs = this.#defaults.timeoutMs
+    defaultMs = this.#client.timeoutMs
   ): CallLimits {
-    const queues = retryOverloaded ?? this.#defaults.retryOverloaded ?? true
+    const queues = retryOverloaded ?? this.#client.defaults.retryOverloaded ?? true
     const hasFixedDeadline = timeout !== undefined
     const isNested = (enclosingCallback(this.#context) ?? leftCallback(this.#context)) !== undefined
     return { timeoutMs: timeout ?? defaultMs, queues, hasFixedDeadline, isNested }

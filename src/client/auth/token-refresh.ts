@@ -46,6 +46,12 @@ interface TokenRefreshDeps extends TimeDeps {
 export class TokenRefresh implements TokenEvents {
   onNewCaller = (): void => {}
   onLoginNeeded = (): void => {}
+  /** Grows whenever the permissions may have changed, because a refresh has led to a login. */
+  logins = 0
+  /** Identifies the visitor of the current token. Undefined for a user's own token. */
+  visitor: string | undefined
+  /** Grows with each token that may be somebody else's. A user's token does not name its user. */
+  callerChanges = 0
   readonly #deps: TokenRefreshDeps
   /** The callers of `refreshNow` wait first for the token function, and then for a node. */
   readonly #awaitingToken = new Set<Waiter>()
@@ -71,11 +77,8 @@ export class TokenRefresh implements TokenEvents {
   /** Only then does null log out. Otherwise it may mean that the next token is not ready yet. */
   #isRequested: boolean
   #wasNull = false
-  #visitor: string | undefined
-  #callerChanges = 0
   #isFirstCaller = true
   #isLoginDue = false
-  #logins = 0
   #hasWarned = false
   #isStopped = false
   #problem: string | undefined
@@ -87,28 +90,13 @@ export class TokenRefresh implements TokenEvents {
     this.#token = token ?? ''
     this.#state = token === undefined ? 'none' : 'untried'
     this.#isRequested = token === undefined
-    this.#visitor = visitorOf(this.#token)
+    this.visitor = visitorOf(this.#token)
     this.#receivedAt = deps.clock.wall()
   }
 
   readonly source: TokenSource = (address) => {
     this.#sent.set(address, this.#token)
     return this.#token
-  }
-
-  /** Grows whenever the permissions may have changed, because a refresh has led to a login. */
-  get logins(): number {
-    return this.#logins
-  }
-
-  /** Identifies the visitor of the current token. Undefined for a user's own token. */
-  get visitor(): string | undefined {
-    return this.#visitor
-  }
-
-  /** Grows with each token that may be somebody else's. A user's token does not name its user. */
-  get callerChanges(): number {
-    return this.#callerChanges
   }
 
   /** Whether no logout, and no login of anybody else, can have followed the client's creation. */
@@ -324,7 +312,7 @@ export class TokenRefresh implements TokenEvents {
 
   #onLogin(): void {
     this.#isLoginDue = false
-    this.#logins++
+    this.logins++
     settle(this.#awaitingLogin)
   }
 
@@ -333,12 +321,12 @@ export class TokenRefresh implements TokenEvents {
     const wasRefused = !this.#hasToken
     const isNewCaller = this.#state !== 'none' && callerOf(token) !== callerOf(previous)
     if (isNewCaller) this.#isFirstCaller = false
-    if (isNewCaller) this.#callerChanges++
+    if (isNewCaller) this.callerChanges++
     if (wasRefused) this.#state = 'untried'
     this.#token = token
     this.#receivedAt = this.#deps.clock.wall()
     this.#reading = undefined
-    this.#visitor = visitorOf(token)
+    this.visitor = visitorOf(token)
     this.#isRequested = false
     this.#wasNull = false
     this.#hasWarned = false

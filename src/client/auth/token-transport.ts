@@ -66,7 +66,7 @@ export class TokenTransport implements RouterTransport {
   start(handlers: TransportHandlers): void {
     this.#handlers = handlers
     this.#inner.start({
-      hello: () => handlers.hello(),
+      ...handlers,
       up: (link) => {
         const stopTimer = this.#timers.after(LOGIN_TIMEOUT_MS, () => this.#fail(login, 'timed-out'))
         const login: Login = { link, stopTimer, state: 'verifying' }
@@ -78,14 +78,12 @@ export class TokenTransport implements RouterTransport {
         else if (login.state === 'verifying') this.#onSignatures(login, frame)
         else if (login.state === 'sent') this.#onVerdict(login, frame)
       },
-      receiving: (peer) => handlers.receiving?.(peer),
       down: (peer, reason) => {
         const login = this.#logins.get(peer)
         this.#logins.delete(peer)
         if (login === undefined) handlers.down(peer, reason)
         else this.#fail(login, 'unreachable')
       },
-      answered: (address, peer) => handlers.answered?.(address, peer),
       dialFailed: (address, failure) =>
         handlers.dialFailed(address, failure === 'wrong-key' ? 'not-client-address' : failure)
     })

@@ -67,6 +67,14 @@ export function runCall<Kind extends CallKind>(
   return toPromise<CallOutcome<Kind>>(signal, (done) => context.call(operation, options, done))
 }
 
+/** Calls `listener` with the reason once `signal` aborts, and at once if it has aborted already. */
+export function onAbort(signal: AbortSignal | undefined, listener: (why: unknown) => void): Cancel {
+  const notify = (): void => listener(signal?.reason)
+  if (signal?.aborted) notify()
+  else signal?.addEventListener('abort', notify, { once: true })
+  return () => signal?.removeEventListener('abort', notify)
+}
+
 export const resultOf = <T>(coroutine: Coroutine<T>): Promise<T> =>
   new Promise((resolve) => spawn(coroutine, resolve))
 

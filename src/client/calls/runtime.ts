@@ -2,6 +2,7 @@ import { invalid } from '../../base/protocol/errors.ts'
 import type { Runtime } from '../api/api.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import { checkInteger, checkNames, checkSignal, describeArgument } from './arguments.ts'
+import { onAbort } from './promises.ts'
 
 /** The longest delay that `setTimeout` supports, almost 25 days. */
 export const DELAY_MS_MAX = 0x7fff_ffff
@@ -18,14 +19,13 @@ export function runtimeOf(deps: Pick<CallContext, 'clock' | 'timers' | 'random'>
         const signal = checkSignal(options.signal)
         signal?.throwIfAborted()
         const cancel = timers.after(checkDelay(ms), () => {
-          signal?.removeEventListener('abort', onAbort)
+          stopListening()
           resolve()
         })
-        const onAbort = (): void => {
+        const stopListening = onAbort(signal, (reason) => {
           cancel()
-          reject(signal?.reason)
-        }
-        signal?.addEventListener('abort', onAbort, { once: true })
+          reject(reason)
+        })
       }),
     after: (ms, run) => {
       if (typeof run !== 'function')

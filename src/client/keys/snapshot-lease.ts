@@ -2,13 +2,9 @@ import type { Cancel } from '../../base/platform/clock.ts'
 import { errorOf, failure } from '../../base/protocol/errors.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { ClientInternals } from '../calls/internals.ts'
-import { hasCode, runOperation, toPromise } from '../calls/promises.ts'
-import {
-  type BackupContext,
-  ClusterCut,
-  type CutOutcome,
-  type Moment
-} from '../operations/moments/cut.ts'
+import { hasCode, onAbort, runOperation, toPromise } from '../calls/promises.ts'
+import type { BaseContext } from '../operations/base-context.ts'
+import { ClusterCut, type CutOutcome, type Moment } from '../operations/moments/cut.ts'
 import { fetchRange, findMoment } from '../operations/moments/history-range.ts'
 import type { At } from '../operations/moments/moment-cursor.ts'
 import { clusterMapOf, partitionCount } from './scan.ts'
@@ -28,7 +24,7 @@ const CLOSED = failure('closed', 'the snapshot is closed; await its reads before
 /** Opens the moment of a snapshot, and keeps it until the snapshot or its client is closed. */
 export class SnapshotLease {
   /** For reads. Those that the end of the snapshot interrupts fail with `closed`. */
-  readonly context: BackupContext
+  readonly context: BaseContext
   readonly #client: Client
   readonly #options: LeaseOptions
   readonly #opening = new AbortController()
@@ -38,7 +34,7 @@ export class SnapshotLease {
   constructor(client: Client, options: LeaseOptions) {
     const { context } = client
     const { clock, timers, random } = context
-    const call: BackupContext['call'] = (operation, callOptions, done): Cancel =>
+    const call: BaseContext['call'] = (operation, callOptions, done): Cancel =>
       context.call(operation, callOptions, (outcome) =>
         done(this.#released && !outcome.ok ? { ok: false, failure: CLOSED } : outcome)
       )
@@ -50,8 +46,7 @@ export class SnapshotLease {
   async open(): Promise<Moment> {
     const { signal } = this.#options
     signal?.throwIfAborted()
-    const abort = (): void => this.#opening.abort(signal?.reason)
-    signal?.addEventListener('abort', abort)
+    const stopListening = onAbort(signal, (reason) => this.#opening.abort(reason))
     this.#client.watches.add(this)
     try {
       return await this.#openMoment()
@@ -60,7 +55,7 @@ export class SnapshotLease {
       this.#client.checkOpen()
       throw error
     } finally {
-      signal?.removeEventListener('abort', abort)
+      stopListening()
     }
   }
 

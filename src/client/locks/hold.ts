@@ -5,7 +5,14 @@ import type { KeyMesh, Lock, LockOptions } from '../api/api.ts'
 import type { Key } from '../api/key-api.ts'
 import { checkNames, checkValue } from '../calls/arguments.ts'
 import { type ClientInternals, internalsOf } from '../calls/internals.ts'
-import { followsAbort, hasCode, isTemporary, runCall, toPromise } from '../calls/promises.ts'
+import {
+  followsAbort,
+  hasCode,
+  isTemporary,
+  onAbort,
+  runCall,
+  toPromise
+} from '../calls/promises.ts'
 import { tracePromise } from '../calls/tracing.ts'
 import { bytes } from '../codecs/codecs.ts'
 import { outsideTransactions } from '../operations/callback-context.ts'
@@ -83,17 +90,15 @@ export async function hold<V>(
     signal: stopper.signal,
     run
   })
-  const onClose = (reason: Error): void => stopper.abort(reason)
-  const onAbort = (): void => stopper.abort(signal?.reason)
-  if (signal?.aborted) onAbort()
-  signal?.addEventListener('abort', onAbort, { once: true })
-  locks.onClose.add(onClose)
+  const stop = (reason: unknown): void => stopper.abort(reason)
+  const stopListening = onAbort(signal, stop)
+  locks.onClose.add(stop)
   try {
     const serve = () => locks.cleanups.track(() => holder.run())
     await tracePromise('hold', [key, options], () => outsideTransactions(serve))
   } finally {
-    locks.onClose.delete(onClose)
-    signal?.removeEventListener('abort', onAbort)
+    locks.onClose.delete(stop)
+    stopListening()
   }
 }
 
@@ -172,10 +177,9 @@ class Holder {
   async #call(held: HeldLock): Promise<void> {
     const { key, value, signal } = this.#candidacy
     const lock = new LockHandle(key, held)
-    const interrupt = (): void => held.interrupt(signal.reason)
     const unwritable = new AbortController()
     signal.throwIfAborted()
-    signal.addEventListener('abort', interrupt, { once: true })
+    const stopListening = onAbort(signal, (reason) => held.interrupt(reason))
     try {
       if (value !== undefined) {
         if (this.#writtenToken !== lock.token)
@@ -192,7 +196,7 @@ class Holder {
       if (!isInterruption(error, held)) throw error
       if (!unwritable.signal.aborted) throw lock.signal.reason
     } finally {
-      signal.removeEventListener('abort', interrupt)
+      stopListening()
     }
     unwritable.signal.throwIfAborted()
   }
@@ -256,6 +260,4 @@ function isInterruption(error: unknown, { signal, isLost }: HeldLock): boolean {
   return followsAbort(error, signal) || (isLost && !BUG_NAMES.test(Object(error).name))
 }
 
-function untilAborted({ signal }: Lock): Promise<void> {
-  return new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true }))
-}
+const untilAborted = ({ signal }: Lock) => new Promise((resolve) => onAbort(signal, resolve))

@@ -22,6 +22,7 @@ import {
   keyPart,
   refuseUndefined
 } from '../calls/arguments.ts'
+import { onAbort } from '../calls/promises.ts'
 import type { HeldLock } from '../operations/locks/lock-manager.ts'
 import { LOCK_LOST } from '../operations/locks/lock-renewal.ts'
 import { distinct } from '../operations/transactions/transaction-steps.ts'
@@ -121,12 +122,8 @@ export function checkLockOptions(options: LockOptions = {}) {
   const [signal, timeout] = [checkSignal(options.signal), checkTimeout(options.timeout)]
   const waitMs = checkWait(wait)
   const request = { isInternal: false, shared, limit, ttlMs, waitMs, owner: checkOwner(owner) }
-  return {
-    signal,
-    timeout,
-    request,
-    within: 'within' in options ? checkWithin(options) : undefined
-  }
+  const within = 'within' in options ? checkWithin(options) : undefined
+  return { signal, timeout, request, within }
 }
 
 function checkWait(wait: unknown): number {
@@ -171,16 +168,8 @@ export function leaseCheck(fence: LockCheck, key: Uint8Array): LockCheck {
 export function lockStatusOf({ token, waiters, holders, held }: LockView): LockStatus {
   if (held === undefined) return { held: false, token }
   const { owner, expiresInMs: expiresIn, shared, limit } = held
-  const status = {
-    held: true,
-    token: held.token,
-    owner,
-    expiresIn,
-    waiters,
-    shared,
-    holders
-  } as const
-  return limit === undefined ? status : { ...status, limit }
+  const holder = { token: held.token, owner, expiresIn }
+  return { held: true, ...holder, waiters, shared, holders, ...(limit && { limit }) }
 }
 
 /**
@@ -200,34 +189,26 @@ export async function lockAll(
   try {
     for (const key of sorted) all.push(await kv.lock(key, options))
   } catch (error) {
-    for (const lock of all) await lock[Symbol.asyncDispose]()
+    await disposeAll(all)
     throw error
   }
-  return new HeldLocks(all)
+  // The edge runtime of Next.js lacks AbortSignal.any.
+  const anyLost = new AbortController()
+  for (const { signal } of all) onAbort(signal, (reason) => anyLost.abort(reason))
+  return {
+    all,
+    signal: anyLost.signal,
+    release: () => releaseAll(all),
+    [Symbol.asyncDispose]: () => disposeAll(all)
+  }
 }
 
-class HeldLocks implements Locks {
-  readonly all: readonly Lock[]
-  readonly signal: AbortSignal
+/** Tries to release every lock, even if some releases fail. */
+async function releaseAll(locks: readonly Lock[]): Promise<void> {
+  const results = await Promise.allSettled(locks.map((lock) => lock.release()))
+  for (const result of results) if (result.status === 'rejected') throw withCallers(result.reason)
+}
 
-  constructor(all: readonly Lock[]) {
-    this.all = all
-    // The edge runtime of Next.js lacks AbortSignal.any.
-    const anyLost = new AbortController()
-    for (const { signal } of all) {
-      if (signal.aborted) anyLost.abort(signal.reason)
-      else signal.addEventListener('abort', () => anyLost.abort(signal.reason), { once: true })
-    }
-    this.signal = anyLost.signal
-  }
-
-  /** Tries to release every lock, even if some releases fail. */
-  async release(): Promise<void> {
-    const results = await Promise.allSettled(this.all.map((lock) => lock.release()))
-    for (const result of results) if (result.status === 'rejected') throw withCallers(result.reason)
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.all.map((lock) => lock[Symbol.asyncDispose]()))
-  }
+async function disposeAll(locks: readonly Lock[]): Promise<void> {
+  await Promise.all(locks.map((lock) => lock[Symbol.asyncDispose]()))
 }

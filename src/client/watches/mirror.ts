@@ -21,6 +21,7 @@ import {
 } from '../calls/arguments.ts'
 import { type ReaderInternals, readerInternalsOf } from '../calls/internals.ts'
 import type { Namespace } from '../calls/namespace.ts'
+import { onAbort } from '../calls/promises.ts'
 import { tracePromise } from '../calls/tracing.ts'
 import { type ChangeFeed, type FeedItem, openFeed } from '../operations/changes/change-feed.ts'
 import { openWatch, type Watch, type WatchItem } from '../operations/watches/open-watch.ts'
@@ -44,7 +45,7 @@ const CLOSED = failure('closed', 'the mirror or its client is closed')
  */
 export function mirror<V>(kv: ClientOrReader<V>, options: MirrorOptions): Promise<Mirror<V>> {
   return tracePromise('mirror', [options], () =>
-    new LiveMirror(readerInternalsOf(kv, 'mirror()'), options).load()
+    new LiveMirror(readerInternalsOf(kv, 'mirror()'), options).load(options)
   )
 }
 
@@ -90,8 +91,6 @@ class LiveMirror<V> implements Mirror<V> {
   readonly #span: KeySpan
   readonly #prefixLength: number
   readonly #maxBytes: number
-  readonly #timeoutMs: number
-  readonly #signal: AbortSignal | undefined
   readonly #watcher: Watch | ChangeFeed
   readonly #loaded = Promise.withResolvers<Mirror<V>>()
   readonly #iterators = new Map<PendingChanges<V>, ChangeIterator<V>>()
@@ -100,33 +99,32 @@ class LiveMirror<V> implements Mirror<V> {
   #loading: Contents<V> | undefined
   #ended: { readonly reason: unknown } | undefined
   #stopTimeout: Cancel = () => {}
+  #stopListening: Cancel = () => {}
   readonly #registration = { return: () => this.close() }
-  readonly #onAbort = (): void => this.#fail(this.#signal?.reason)
 
   constructor(client: ReaderInternals<V>, options: MirrorOptions) {
     client.checkOpen()
     checkNames(options, OPTIONS)
-    const { maxBytes, consistent, timeout, signal, ...keys } = options
+    const { maxBytes, consistent, timeout: _timeout, signal: _signal, ...keys } = options
     const { context, namespace, timeoutMs } = client
     const target = resolveTarget(namespace, keys)
     this.#client = client
     this.#span = target.span
     this.#prefixLength = namespace.range({}).prefix.length
     this.#maxBytes = checkInteger(maxBytes, 'maxBytes', 1) ?? MAX_BYTES_DEFAULT
-    this.#timeoutMs = checkTimeout(timeout) ?? LOAD_TIMEOUT_MS_DEFAULT
-    this.#signal = checkSignal(signal)
     const spec = { ...target, timeoutMs, initial: true, retriesStart: true, checksPermission: true }
     const open = checkFlag(consistent, 'consistent') ? openFeed : openWatch
     this.#watcher = open(context, { ...spec, previous: false }, () => this.#applyAll())
   }
 
-  load(): Promise<Mirror<V>> {
-    this.#signal?.throwIfAborted()
-    this.#signal?.addEventListener('abort', this.#onAbort, { once: true })
+  load({ timeout, signal }: MirrorOptions): Promise<Mirror<V>> {
+    const timeoutMs = checkTimeout(timeout) ?? LOAD_TIMEOUT_MS_DEFAULT
+    checkSignal(signal)?.throwIfAborted()
+    this.#stopListening = onAbort(signal, (reason) => this.#fail(reason))
     this.#client.watches.add(this.#registration)
-    this.#stopTimeout = this.#client.context.timers.after(this.#timeoutMs, () => {
+    this.#stopTimeout = this.#client.context.timers.after(timeoutMs, () => {
       const cause = this.#watcher.lastProblem?.message ?? 'use a longer timeout'
-      const message = `the mirror was not loaded within ${this.#timeoutMs} ms; ${cause}`
+      const message = `the mirror was not loaded within ${timeoutMs} ms; ${cause}`
       this.#fail(errorOf(failure('timeout', message)))
     })
     this.#watcher.start()
@@ -254,7 +252,7 @@ class LiveMirror<V> implements Mirror<V> {
     this.#ended = { reason }
     this.#stopTimeout()
     this.#watcher.close()
-    this.#signal?.removeEventListener('abort', this.#onAbort)
+    this.#stopListening()
     this.#client.watches.delete(this.#registration)
     this.#current = { byName: new Map(), bytes: 0 }
     this.#loading = undefined

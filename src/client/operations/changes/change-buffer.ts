@@ -19,20 +19,12 @@ export const sizeOf = (change: WatchedChange): number =>
 
 /** Sorts the changes of all groups by stamp, then by group, and then in the order of arrival. */
 export class ChangeBuffer {
+  /** The lowest stamp, or Infinity if the buffer is empty. */
+  first: Stamp = Infinity
+  bytes = 0
   readonly #changes: BufferedChange[] = []
   #isSorted = true
-  #first = Infinity
-  #bytes = 0
   readonly #bytesByGroup: number[] = []
-
-  /** The lowest stamp, or Infinity if the buffer is empty. */
-  get first(): Stamp {
-    return this.#first
-  }
-
-  get bytes(): number {
-    return this.#bytes
-  }
 
   bytesOf(group: GroupId): number {
     return this.#bytesByGroup[group] ?? 0
@@ -41,13 +33,13 @@ export class ChangeBuffer {
   add(group: GroupId, stamp: Stamp, change: WatchedChange): void {
     this.#changes.push({ group, stamp, change })
     this.#isSorted = false
-    this.#first = Math.min(this.#first, stamp)
+    this.first = Math.min(this.first, stamp)
     this.#count(group, sizeOf(change))
   }
 
   /** Removes the next batch. It is empty if no change has a stamp up to `closed`. */
   take(closed: Stamp): WatchedChange[] {
-    if (this.#first > closed) return []
+    if (this.first > closed) return []
     return this.#remove(0, this.#lengthWithin(closed, BATCH_BYTES_MAX, BATCH_CHANGES_MAX))
   }
 
@@ -75,12 +67,12 @@ export class ChangeBuffer {
   #remove(start: number, count: number): WatchedChange[] {
     const removed = this.#changes.splice(start, count)
     for (const { group, change } of removed) this.#count(group, -sizeOf(change))
-    this.#first = this.#changes[0]?.stamp ?? Infinity
+    this.first = this.#changes[0]?.stamp ?? Infinity
     return removed.map(({ change }) => change)
   }
 
   #count(group: GroupId, bytes: number): void {
-    this.#bytes += bytes
+    this.bytes += bytes
     this.#bytesByGroup[group] = this.bytesOf(group) + bytes
   }
 }

@@ -3,7 +3,6 @@ import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
-import { knownMap } from '../first-map.ts'
 import { findMoment } from '../moments/history-range.ts'
 import { type At, foreignTagOfMoment, formatMomentCursor } from '../moments/moment-cursor.ts'
 import { refuseForeignCursor } from '../watches/foreign-cursor.ts'
@@ -70,7 +69,7 @@ class FeedSource {
   constructor(context: WatchContext, spec: FeedSpec, onReadable: () => void) {
     this.#context = context
     this.#spec = spec
-    const source = { open: () => this.#open(), progress: () => this.#progress() }
+    const source = { open: this.#open.bind(this), progress: () => this.#progress() }
     this.feed = new ResumingWatch(context, spec, { ...source, onReadable, signalsLater: true })
     this.feed.mustLoad = Boolean(spec.initial) && !spec.from
   }
@@ -80,12 +79,9 @@ class FeedSource {
   }
 
   /** Finds the stamps at which the feed starts and ends. */
-  *#open(): Coroutine<Attempt<FeedItem, ChangeMerger> | Failure> {
+  *#open(map: ClusterMap): Coroutine<Attempt<FeedItem, ChangeMerger> | Failure> {
     const { feed } = this
     const { timeoutMs, groupsOf, initial, until } = this.#spec
-    const known = yield* knownMap(this.#context, timeoutMs)
-    if (!known.ok) return known.failure
-    const { map } = known
     this.#map = map
     const query = { map, groups: groupsOf(map.settings.partitions), timeoutMs }
     const from = this.#stamp === 0 ? this.#spec.from : this.#cursor

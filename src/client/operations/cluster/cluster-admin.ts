@@ -1,5 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { type Coroutine, suspend, Task } from '../../../base/platform/coroutine.ts'
+import { type Coroutine, runInterruptible, suspend } from '../../../base/platform/coroutine.ts'
 import type { OperatorChange, PlacementStatus } from '../../../base/protocol/cluster/operation.ts'
 import {
   type Code,
@@ -47,9 +47,7 @@ export function changeCluster(
   options: RequestOptions,
   done: (outcome: PlacementStatusOutcome) => void
 ): Cancel {
-  const task = new Task(applyChange(context, change, options), done)
-  task.start()
-  return () => task.interrupt()
+  return runInterruptible(applyChange(context, change, options), done)
 }
 
 function* applyChange(

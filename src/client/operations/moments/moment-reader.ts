@@ -56,6 +56,7 @@ const ENTRY_BYTES = 384
 const ENTRIES_MIN = 22
 /** Below every revision, including the 0 of a page. */
 const NOTHING_KNOWN = -1
+const WHOLE = { reverse: false, keysOnly: false, consistency: 'strong' } as const
 const EVERYTHING = { start: new Uint8Array(0), end: undefined } as const
 
 /**
@@ -80,22 +81,22 @@ export class MomentReader {
 
   /** The entries of the stream are MomentEntry objects. */
   keys(span: KeySpan = EVERYTHING): ScanStream {
-    return this.#stream({ groups: allGroups(this.#moment.cuts.length), span })
+    return this.scan({ ...WHOLE, groups: allGroups(this.#moment.cuts.length), span })
   }
 
-  scan(query: StreamQuery): ScanStream {
-    return new ScanStream(this.scanContext(), query, this.#options)
+  scan(query: StreamQuery, owner?: RowsQuery['owner']): ScanStream {
+    return new ScanStream(this.scanContext(owner), query, this.#options)
   }
 
   /** Streams the entry of one key, if it exists. */
   key(key: Uint8Array): ScanStream {
     const span = { start: key, end: keyAfter(key) }
-    return this.#stream({ groups: [this.#groupOf(key)], span, limit: 1 })
+    return this.scan({ ...WHOLE, groups: [this.#groupOf(key)], span, limit: 1 })
   }
 
   /** Streams the pages of the Redis collection at `key`. Their keys are their numbers, as u64. */
   pages(key: Uint8Array, pageSet: string): ScanStream {
-    return this.#stream({ groups: [this.#groupOf(key)], span: EVERYTHING }, { key, pageSet })
+    return this.scan({ ...WHOLE, groups: [this.#groupOf(key)], span: EVERYTHING }, { key, pageSet })
   }
 
   /** Reads the entries of `keys`, in their order. */
@@ -163,14 +164,6 @@ export class MomentReader {
 
   #groupOf(key: Uint8Array): GroupId {
     return groupOfPartition(partitionOf(key, this.#moment.cuts.length))
-  }
-
-  #stream(
-    range: Pick<StreamQuery, 'groups' | 'span' | 'limit'>,
-    owner?: RowsQuery['owner']
-  ): ScanStream {
-    const query = { ...range, reverse: false, keysOnly: false, consistency: 'strong' } as const
-    return new ScanStream(this.scanContext(owner), query, this.#options)
   }
 
   #resizeWindow(rows: readonly CutRow[]): void {

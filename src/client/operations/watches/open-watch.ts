@@ -1,7 +1,7 @@
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { Failure } from '../../../base/protocol/errors.ts'
 import type { WatchedChange } from '../../../base/protocol/reads/watch.ts'
-import { knownMap } from '../first-map.ts'
 import type { LoadSpec } from './range-loader.ts'
 import { type Attempt, type Items, type RestartSpec, ResumingWatch } from './resuming-watch.ts'
 import type { WatchContext } from './watch-context.ts'
@@ -38,26 +38,25 @@ export function openWatch(
   spec: OpenWatchSpec,
   onReadable: () => void
 ): Watch {
-  const source = {
-    open: () => openAttempt(context, spec, watch),
-    progress: () => progressOf(watch)
-  }
-  const watch: Watch = new ResumingWatch(context, spec, { ...source, onReadable })
+  const watch: Watch = new ResumingWatch(context, spec, {
+    open: (map) => openAttempt(context, spec, watch, map),
+    progress: () => progressOf(watch),
+    onReadable
+  })
   return watch
 }
 
 function* openAttempt(
   context: WatchContext,
   spec: OpenWatchSpec,
-  watch: Watch
+  watch: Watch,
+  map: ClusterMap
 ): Coroutine<Attempt<WatchItem, Watcher> | Failure> {
-  const known = yield* knownMap(context, spec.timeoutMs)
-  if (!known.ok) return known.failure
   // Only the first attempt resumes. After a restore, a stored cursor is one of the lost cluster.
-  const mayResume = spec.from && !watch.lastProblem && !foreignTagOf(spec.from, known.map)
+  const mayResume = spec.from && !watch.lastProblem && !foreignTagOf(spec.from, map)
   watch.mustLoad = Boolean(spec.initial) && !mayResume
   const own = watch.mustLoad ? specOfLoad(spec, watch) : spec
-  const start = yield* findStart(context, own, known.map)
+  const start = yield* findStart(context, own, map)
   if ('code' in start) return start
   const watcher = new Watcher(context, own, start, watch.notify)
   const load = spec.initial === 'empty' ? [] : loadWatch(context, spec, watcher, watch)

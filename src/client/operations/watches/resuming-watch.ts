@@ -1,8 +1,10 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { type Coroutine, Task } from '../../../base/platform/coroutine.ts'
-import { CODES, type Failure } from '../../../base/protocol/errors.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
+import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import { type BackOffPolicy, backOff } from '../../routing/calls/retry.ts'
+import { request } from '../requests.ts'
 import type { WatchContext } from './watch-context.ts'
 import type { Watcher } from './watcher.ts'
 
@@ -10,8 +12,10 @@ import type { Watcher } from './watcher.ts'
 const PROGRESS_MS = 5_000
 /** All watches lose their positions together, as in a restore, and must not all load at once. */
 const RESTART_BACK_OFF: BackOffPolicy = { firstMs: 1_000, maxMs: 8_000, jitter: 'full' }
+const NO_MAP = failure('unavailable', 'the cluster map is not known yet; retry shortly')
 
 export interface RestartSpec {
+  readonly timeoutMs: number
   /** With `empty`, nothing is loaded between `reset` and `synced`. */
   readonly initial?: boolean | 'empty' | undefined
   /** Whether a temporary failure before the first item is retried too. */
@@ -37,7 +41,7 @@ export interface Attempt<Item, Reader> {
 }
 
 interface Source<Item, Reader> {
-  open(): Coroutine<Attempt<Item, Reader> | Failure>
+  open(map: ClusterMap): Coroutine<Attempt<Item, Reader> | Failure>
   /** The item for the time that `scheduleProgress` has set. */
   progress(): Item
   /** Signals that an item or a failure may be available. */
@@ -95,7 +99,7 @@ export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeR
   }
 
   start(): void {
-    this.#work(this.#source.open(), (opened) => {
+    this.#work(this.#open(), (opened) => {
       if (!('reader' in opened)) return this.#lose(opened)
       this.current = opened
       opened.reader.start()
@@ -169,6 +173,18 @@ export class ResumingWatch<Item = unknown, Reader extends ChangeReader = ChangeR
       this.isProgressDue = true
       this.notify()
     })
+  }
+
+  *#open(): Coroutine<Attempt<Item, Reader> | Failure> {
+    let map = this.#context.view?.map
+    if (map === undefined) {
+      const { timeoutMs } = this.#spec
+      const awaited = yield* request(this.#context, { kind: 'await-map' }, { timeoutMs })
+      if (!awaited.ok) return awaited.failure
+      // In a node, the view is not that of the router, which may get a map first.
+      map = this.#context.view?.map
+    }
+    return map === undefined ? NO_MAP : yield* this.#source.open(map)
   }
 
   #signal(): void {

@@ -31,6 +31,7 @@ const epochOf = ({ role }: Hello): number => role?.epoch ?? 0
  */
 export class SiteSelector implements RouterTransport, SiteEvents {
   onEnd = (): void => {}
+  end: Failure | undefined
   readonly isTool: boolean
   readonly #inner: RouterTransport
   readonly #options: SiteOptions
@@ -48,7 +49,6 @@ export class SiteSelector implements RouterTransport, SiteEvents {
   #router: TransportHandlers | undefined
   #chosen: ClusterId | undefined
   #successorSince: number | undefined
-  #end: Failure | undefined
   #stopSurvey: Cancel | undefined
   #stopProbes: Cancel | undefined
 
@@ -56,10 +56,6 @@ export class SiteSelector implements RouterTransport, SiteEvents {
     this.#inner = inner
     this.#options = options
     this.isTool = options.isTool
-  }
-
-  get end(): Failure | undefined {
-    return this.#end
   }
 
   start(router: TransportHandlers): void {
@@ -91,7 +87,7 @@ export class SiteSelector implements RouterTransport, SiteEvents {
   }
 
   dial(address: string): void {
-    if (this.#end !== undefined) return
+    if (this.end !== undefined) return
     this.#dials.add(address)
     // A single link to a near standby would cancel each dial of a distant source.
     if (this.#inner.probe && this.#isForeign(this.#helloAt(address))) this.#probe(address)
@@ -225,8 +221,8 @@ export class SiteSelector implements RouterTransport, SiteEvents {
   }
 
   #finish(end: Failure): void {
-    if (this.#end !== undefined) return
-    this.#end = end
+    if (this.end !== undefined) return
+    this.end = end
     this.onEnd()
   }
 
@@ -237,7 +233,7 @@ export class SiteSelector implements RouterTransport, SiteEvents {
   /** Looks for a source while the links lead to none. Without links, the router dials the seeds. */
   #probeLater(): void {
     const { seeds, timers } = this.#options
-    const isDue = (): boolean => this.#links.size > 0 && !this.#hasSource && !this.#end
+    const isDue = (): boolean => this.#links.size > 0 && !this.#hasSource && !this.end
     if (this.isTool || this.#router === undefined || !isDue()) return
     this.#stopProbes ??= timers.after(PROBE_INTERVAL_MS, () => {
       this.#stopProbes = undefined
