@@ -92,7 +92,7 @@ export function programOperation(
 }
 
 export function decodeAnswer<T>(
-  outcome: CallOutcome<'evaluate'>,
+  outcome: CallOutcome<'evaluate' | 'evaluate-write' | 'await-keys'>,
   decode: (body: Uint8Array) => T
 ): Fallible<T> {
   if (!outcome.ok) return outcome

@@ -12,7 +12,7 @@ import { encodeMergedScan } from '../../../base/protocol/reads/merged-scan.ts'
 import { SCAN_REQUEST } from '../../../base/protocol/reads/scan.ts'
 import { decodeWatchResponse, POSITION } from '../../../base/protocol/reads/watch.ts'
 import { type CallRule, NEVER } from './call.ts'
-import { COMMAND, decoded, raw, read } from './call-rules.ts'
+import { COMMAND, field, raw, read } from './call-rules.ts'
 import { INTERNAL_CALLS } from './internal-calls.ts'
 import {
   readGet,
@@ -60,44 +60,38 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   'lock-view': {
     ...read('lock'),
     encode: LOCK_NAME.encode,
-    decode: decoded('lock-view', (body) => ({ view: LOCK_VIEW.decode(body) }))
+    decode: field('view', LOCK_VIEW.decode)
   },
   'await-grant': {
     ...read('await-grant', NEVER),
     encode: LOCK_ENTRY_ID.encode,
-    decode: decoded('await-grant', (body) => ({ result: readWaitEnd(body) }))
+    decode: field('result', readWaitEnd)
   },
   'await-jobs': {
     ...read('await-jobs', NEVER),
     target: ({ prefix }) => prefix,
     encode: JOB_REQUEST.encode,
-    decode: decoded('await-jobs', (body) => ({ ids: JOB_IDS.decode(body) }))
+    decode: field('ids', JOB_IDS.decode)
   },
-  'await-map': { ...read('map'), decode: raw('await-map') },
+  'await-map': { ...read('map'), decode: raw },
   'lock-set': {
     ...read('lock-set'),
     encode: ({ request }) => PESSIMISTIC_LOCK_REQUEST.encode(request),
-    decode: decoded('lock-set', (body) => ({
-      status: body.length === 0 ? undefined : PESSIMISTIC_LOCK_STATUS.decode(body)
-    }))
+    decode: field('status', (body) =>
+      body.length === 0 ? undefined : PESSIMISTIC_LOCK_STATUS.decode(body)
+    )
   },
   watch: {
     ...read('watch', NEVER),
     encode: ({ query }) => query,
     decode: ({ reply }) => ({ ok: true, kind: 'watch', pages: decodeWatchResponse(reply.body) })
   },
-  position: {
-    ...read('position'),
-    decode: decoded('position', (body) => ({ position: POSITION.decode(body) }))
-  },
-  'history-range': {
-    ...read('history-range'),
-    decode: decoded('history-range', (body) => ({ range: HISTORY_RANGE.decode(body) }))
-  },
+  position: { ...read('position'), decode: field('position', POSITION.decode) },
+  'history-range': { ...read('history-range'), decode: field('range', HISTORY_RANGE.decode) },
   'restore-sources': {
     ...read('backup'),
     encode: encodeSourcesQuery,
-    decode: decoded('restore-sources', (body) => ({ clusters: decodeSources(body) }))
+    decode: field('clusters', decodeSources)
   },
-  evaluate: { ...read('evaluate'), decode: raw('evaluate') }
+  evaluate: { ...read('evaluate'), decode: raw }
 }

@@ -6,7 +6,7 @@ import { keyOf } from '../../../base/protocol/commands/operations.ts'
 import { type GroupId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
 import type { RequestKind } from '../../../base/protocol/links/request.ts'
 import { type Answer, HEDGE_MS } from './call.ts'
-import type { CallKind } from './types.ts'
+import type { CallKind, Served } from './types.ts'
 
 export interface Query {
   readonly kind: CallKind
@@ -29,12 +29,14 @@ export function read(request: RequestKind, hedgeMs = HEDGE_MS) {
   return { request, hedgeMs, target, encode: ({ body }: Query) => body ?? NO_BYTES }
 }
 
-export function decoded<Kind extends CallKind, Fields>(
-  kind: Kind,
-  decode: (body: Uint8Array) => Fields
-) {
-  return ({ reply: { body, applied }, route: { group } }: Answer) =>
-    ({ ok: true, kind, group, applied, ...decode(body) }) as const
+/** Decodes the body of a reply as the field `name` of the result. */
+export function field<Name extends string, T>(name: Name, decode: (body: Uint8Array) => T) {
+  return <Kind extends CallKind>({ call, route, reply: { body, applied } }: Answer<Kind>) => {
+    const { kind } = call.operation
+    const result = { ok: true, kind, group: route.group, applied, [name]: decode(body) }
+    return result as Served<Kind> & Record<Name, T>
+  }
 }
 
-export const raw = <Kind extends CallKind>(kind: Kind) => decoded(kind, (body) => ({ body }))
+/** Leaves the decoding to the caller. */
+export const raw = field('body', (body) => body)

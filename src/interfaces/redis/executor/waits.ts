@@ -109,7 +109,7 @@ export class LeaderWait implements Wait {
     return { type: 'wait', id: this.#lease.id, since: this.#blocked.since, program }
   }
 
-  #finish(outcome: CallOutcome<'await-keys'>): void {
+  #finish(outcome: CallOutcome<'await-keys' | 'evaluate'>): void {
     this.#isPolling = false
     this.#lease.release()
     const answer = decodeAnswer(outcome, decodeOutcomes)
