@@ -100,11 +100,15 @@ export class CompactionVerifier {
     })
   }
 
-  /** Call after a read. `verify` sees the tables in use, and those that wait in the queue. */
-  verifyRead(verify: (reads: ReadVerifier) => void): DiskFault | undefined {
+  /** Learns of all tables that LevelDB may have read so far. */
+  catchUp(): void {
     const name = this.#manifestName
     if (name === undefined || this.#reads.mayBeLonger(name, this.manifest.bytes))
       this.#readManifest()
+  }
+
+  /** `verify` sees the tables of `manifest`, and those that wait in the queue. */
+  verifyRead(verify: (reads: ReadVerifier) => void): DiskFault | undefined {
     if (this.#queue.length > 0) this.poll()
     verify(this.#reads)
     return this.fault

@@ -242,11 +242,11 @@ class Verification implements StoreVerification {
     links.onChange = () => this.#compactions.poll()
   }
 
-  /** As in ReadChecks. */
+  /** As in ReadChecks. The tables of an outdated manifest will do, if they have `lastLog`. */
   findRow(key: Uint8Array, lastLog: number): FoundRow | undefined {
     if (lastLog >= this.#compactions.manifest.logNumber) return undefined
     let row: FoundRow | undefined
-    this.verifyRead(key, (reads) => {
+    this.#useTables(key, (reads) => {
       row = reads.findRow(key)
     })
     return row
@@ -254,6 +254,11 @@ class Verification implements StoreVerification {
 
   /** Call after a read that began at the key `first`. Throws DiskFault. */
   verifyRead(first: Uint8Array, verify: (reads: ReadVerifier) => void): void {
+    this.#compactions.catchUp()
+    this.#useTables(first, verify)
+  }
+
+  #useTables(first: Uint8Array, verify: (reads: ReadVerifier) => void): void {
     const compactions = this.#compactions
     const fault = this.#blocks.during(
       first,

@@ -17,6 +17,18 @@ test.each([1, 2, 3, 4, 5, 60, 61, 300, 3_000, 70_000])(
   }
 )
 
+test('elements of any length may end anywhere near the end of the output', () => {
+  const random = seededRandom('ends')
+  const words = Array.from({ length: 8 }, (_, i) => random.bytes(1 + 3 * i))
+  for (let count = 1; count < 300; count++) {
+    const draw = () => words[random.below(12)] ?? random.bytes(random.below(10))
+    const original = concatBytes(Array.from({ length: count % 40 }, draw))
+    const space = new Uint8Array(original.length + 8).fill(1)
+    expect([...uncompressSnappy(snappy.compress(original), space)]).toEqual([...original])
+    expect([...space.subarray(original.length)]).toEqual(Array(8).fill(1))
+  }
+})
+
 test('a copy may have an offset of four bytes', () => {
   expect([...uncompressSnappy(Uint8Array.of(5, 4, 7, 8, 0b1011, 2, 0, 0, 0))]).toEqual([
     7, 8, 7, 8, 7

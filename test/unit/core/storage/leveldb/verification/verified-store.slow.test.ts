@@ -127,6 +127,9 @@ test('a compaction hides damage neither from this process nor from the next', as
   const directory = withDamagedB()
   const store = await open(directory)
   expect(await compact(store)).toBeUndefined()
+  // A get may still read the replaced tables, but a page relies on the new one.
+  const range = { gte: utf8('c10'), lt: utf8('c11') }
+  expect(await pageFault(store, range, 1)).toMatchObject({ isDamage: true })
   expect(() => store.get(utf8('c10'))).toThrow('is damaged')
   expect(await new Promise((done) => store.verification.confirm(done))).toMatchObject({
     isDamage: true
