@@ -30,8 +30,19 @@ export interface KeyRange {
    * ignore this hint.
    */
   readonly isHeadEnough?: ((head: Uint8Array) => boolean) | undefined
-  /** The store may return empty values. The keys may be views, as with `isAscii`. */
-  readonly areKeysEnough?: boolean | undefined
+}
+
+/** A list of the first keys in a range ends soon after it has reached either limit. */
+export interface KeysQuery extends Pick<KeyRange, 'gte' | 'lt'> {
+  readonly countMax: number
+  readonly bytesMax: number
+}
+
+/** Ascending keys with one character per byte. A string costs a fraction of a byte array. */
+export interface KeyTexts {
+  readonly texts: readonly string[]
+  /** Where the rest of the range begins, if there is one. */
+  readonly next: Uint8Array | undefined
 }
 
 /** The head of a value is this many of its first bytes, followed by bytes without a meaning. */
@@ -72,6 +83,10 @@ export interface StateStore {
    * must lie within the range of the one before. Writes to other keys then cost the view nothing.
    */
   view(range?: KeyRange): StateView
+  /** Lists the keys that a `view` would show. Absent if a page of a view costs no more. */
+  readonly listKeys?:
+    | ((query: KeysQuery, done: (result: KeyTexts | DiskFault) => void) => void)
+    | undefined
   /**
    * Applies `batch` atomically and in order, and calls `done` once it is durable. Its bytes must
    * not change until then. Only one write may be in progress at a time.

@@ -135,6 +135,9 @@ export class FaultGuard {
           release: () => view.release()
         }
       },
+      listKeys:
+        store.listKeys &&
+        ((query, done) => store.listKeys?.(query, (result) => this.run(() => done(result)))),
       write: (batch, done) => store.write(batch, (fault) => this.run(() => done(fault))),
       compact: (first, last, done) => {
         store.compact(first, last, (fault) => this.run(() => done(fault)))

@@ -2,6 +2,7 @@ import { assert } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { Disk, DiskFault, Done } from '../../base/platform/disk.ts'
 import {
+  type KeysQuery,
   PAGE_BYTES,
   type PageEntry,
   type StateStore,
@@ -17,6 +18,7 @@ import { GroupCache, type GroupCacheDeps } from './cache/group-cache.ts'
 import { GroupView, type StateEntry, withSubKey } from './cache/group-view.ts'
 import { DirectoryBudget } from './cache/key-directory.ts'
 import { KeyFilterBudget } from './cache/key-filter.ts'
+import { type KeyList, listKeys } from './cache/key-list.ts'
 import {
   type RangeCallback,
   type RangeOptions,
@@ -420,6 +422,11 @@ export class WriteBackCache {
   /** Reads a range as of this call, including unflushed changes. */
   readRange(group: GroupId, options: RangeOptions, done: RangeCallback): void {
     readRange(this.#store, this.#group(group), options, done)
+  }
+
+  /** Like `readRange`, without the values. */
+  listKeys(group: GroupId, query: KeysQuery, done: (result: KeyList | DiskFault) => void): void {
+    listKeys(this.#rows, this.#group(group), query, done)
   }
 
   /**

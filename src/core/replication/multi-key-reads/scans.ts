@@ -95,6 +95,8 @@ interface VisiblePage {
   readonly observedExpiry: ObservedExpiry | undefined
   /** Whether it ends before a key that is `expiring`. */
   readonly meetsExpiry?: true
+  /** As in KeyPage. */
+  readonly omitted?: number | undefined
 }
 
 /** The group's state at the moment when a page was read. */
@@ -485,7 +487,7 @@ function sendPage({ request, responder, onPage, consistency }: Scan, served: Ser
   const { page, applied, waitMs } = served
   // The client of a session hides the keys that it has seen expire.
   const isCounted = ({ expiresAt }: ScanEntry) => consistency !== 'session' || !expiresAt
-  const omits = request.isCountEnough && page.entries.every(isCounted)
+  const omits = request.isCountEnough && !page.omitted && page.entries.every(isCounted)
   const sent = omits ? { ...page, entries: [], omitted: page.entries.length } : page
   responder.respond({ ...ok(applied, SCAN_PAGE.encode(sent)), waitMs })
 }
@@ -537,7 +539,8 @@ function visiblePage(
     entries.push(entry)
   }
   const next = rows.next === undefined ? undefined : userKeyOf(rows.next)
-  return { entries, next: restFrom(next, request), observedExpiry }
+  const omitted = 'omitted' in rows ? rows.omitted : undefined
+  return { entries, next: restFrom(next, request), observedExpiry, omitted }
 }
 
 /** The range bound that makes the next page start with `key`. */

@@ -1,4 +1,6 @@
 import { assert } from '../../../base/platform/assert.ts'
+import { DiskFault } from '../../../base/platform/disk.ts'
+import type { KeysQuery } from '../../../base/platform/state-store.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import { sectionOfKey } from '../../../base/protocol/redis/databases.ts'
@@ -9,6 +11,7 @@ import { DATA_PREFIX, dataLookup, userKeyOf } from '../../state/rows/row-keys.ts
 import type { UsedRow } from '../../state/rows/rows.ts'
 import type { StateMachine } from '../../state/state-machine.ts'
 import type { Intent } from '../../state/two-phase-commit/intents.ts'
+import type { KeyList } from '../../storage/cache/key-list.ts'
 import type { RangeOptions, RangePage } from '../../storage/cache/range-read.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { GroupClock } from '../time/group-clock.ts'
@@ -77,6 +80,8 @@ export interface ReadView extends PeekView {
   row(row: UsedRow): Uint8Array | undefined
   /** A synchronous `range`. Returns undefined unless the keys of the page are cached. */
   cachedRange(options: RangeOptions): RangePage | undefined
+  /** Like `range`, without the values. Ask only if no row is in quarantine. */
+  listKeys(query: KeysQuery, done: (list: KeyList | undefined) => void): void
 }
 
 type OnRange = (page: RangePage | undefined, lost?: Lost) => void
@@ -86,7 +91,7 @@ export type Reader = (view: ReadView) => void
 export interface ViewDeps {
   readonly cache: Pick<
     WriteBackCache,
-    'table' | 'readRange' | 'readCachedRange' | 'isCold' | 'hasInMemory' | 'prefetch'
+    'table' | 'readRange' | 'readCachedRange' | 'listKeys' | 'isCold' | 'hasInMemory' | 'prefetch'
   >
   readonly isStopped: boolean
   /** Takes a damaged replica out of service, and stops the node for any other fault. */
@@ -191,6 +196,16 @@ export class PartitionView implements ReadView {
       // A removed replica counts as damaged. Its state may have been dropped during the read.
       const isIntact = fault === undefined && this.#replica.damage === undefined
       if (!deps.isStopped) done(isIntact ? page : undefined, fault && this.#lossAt(fault))
+    })
+  }
+
+  listKeys(query: KeysQuery, done: (list: KeyList | undefined) => void): void {
+    const deps = this.#deps
+    if (deps.isStopped) return
+    deps.cache.listKeys(this.#replica.group, query, (result) => {
+      if (result instanceof DiskFault) deps.onFault(result)
+      if (deps.isStopped) return
+      done(result instanceof DiskFault || this.#replica.damage !== undefined ? undefined : result)
     })
   }
 

@@ -146,7 +146,7 @@ function readStored(
       // That follows a page which has waited for its values. A short result is still right.
       const lastRead = entries.at(-1)?.[0]
       if (fault instanceof ViewExpired && lastRead !== undefined) return end(lastRead)
-      const problem = checkPage(group, fault, found, range)
+      const problem = checkPage(group, fault, found)
       if (problem !== undefined) return fail(problem)
       for (const entry of found) entries.push(takeEntry(entry, budget, options))
       const last = isLastPage(found, pageLimit) ? undefined : found.at(-1)?.[0]
@@ -161,10 +161,10 @@ function readStored(
 function takeEntry(
   [key, value, verified]: PageEntry,
   budget: ReadBudget,
-  { range, project }: RangeOptions
+  { project }: RangeOptions
 ): RangePage['entries'][number] {
   // Copy the key, because the store's separate buffer for each key is expensive to keep.
-  const subKey = range.areKeysEnough ? subKeyOf(key) : transientSlab.copy(subKeyOf(key))
+  const subKey = transientSlab.copy(subKeyOf(key))
   budget.count(subKey, value)
   budget.hasLargeValues ||= verified === 'head'
   return [subKey, project?.(value) ?? value]
@@ -226,14 +226,11 @@ function changeOf(
 function checkPage(
   group: GroupCache,
   fault: DiskFault | undefined,
-  entries: readonly PageEntry[],
-  { areKeysEnough }: KeyRange
+  entries: readonly PageEntry[]
 ): DiskFault | undefined {
   if (fault !== undefined) return fault instanceof StateDamaged ? group.reportDamage(fault) : fault
-  // A key without its value is covered only by the store's own checksums.
   const bad = entries.find(
-    ([key, value, verified]) =>
-      !verified && !(areKeysEnough && value.length === 0) && !group.isIntact(subKeyOf(key), value)
+    ([key, value, verified]) => !verified && !group.isIntact(subKeyOf(key), value)
   )
   return bad && group.reportBadRow(subKeyOf(bad[0]))
 }
@@ -263,14 +260,13 @@ export function readAll(
 
 /** Adds the group's prefix to the keys of `range`. */
 function storedRange(group: GroupCache, range: KeyRange, changes: readonly Change[]): KeyRange {
-  const { gte, lt, reverse = false, skip, isHeadEnough, areKeysEnough } = range
+  const { gte, lt, reverse = false, skip, isHeadEnough } = range
   const { prefix } = group
   const stored = {
     gte: stateKey(prefix, gte).slice(),
     lt: stateKey(prefix, lt).slice(),
     reverse,
-    isHeadEnough,
-    areKeysEnough
+    isHeadEnough
   }
   if (skip === undefined) return stored
   return {

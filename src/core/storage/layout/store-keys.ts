@@ -141,9 +141,9 @@ export const unusedKeyAfter = (key: Uint8Array): Uint8Array =>
 
 /** The rest of a range after `key`, in the direction of the range. */
 export function rangeAfter(range: KeyRange, key: Uint8Array): KeyRange {
-  const { gte, lt, reverse = false, isHeadEnough, areKeysEnough } = range
+  const { gte, lt, reverse = false, isHeadEnough } = range
   const rest = reverse ? { gte, lt: key, reverse } : { gte: keyAfter(key), lt }
-  return isHeadEnough || areKeysEnough ? { ...rest, isHeadEnough, areKeysEnough } : rest
+  return isHeadEnough ? { ...rest, isHeadEnough } : rest
 }
 
 /** The part of `range` up to and including `last`, in the direction of the range. */

@@ -18,6 +18,7 @@ type CallbackFilter = <Args extends unknown[]>(
 ) => (...args: Args) => void
 
 const WRITE_BUFFER_BYTES = 16 * 1024 * 1024
+const READ = 'read the state store'
 
 export interface LevelOptions {
   /** LevelDB's memtable size. Default 16 MiB, which holds several flushes of 2 MiB. */
@@ -70,6 +71,10 @@ function storeOf(database: Database, views: Views): StateStore {
         release: () => view.release()
       }
     },
+    listKeys: (query, done) => {
+      const report = unlessClosed(done)
+      database.listKeys(query).then(report, (error: unknown) => report(toDiskFault(READ, error)))
+    },
     write: (batch, done) => {
       settle(views.write(batch), 'write to the state store', unlessClosed(done))
     },
@@ -83,7 +88,7 @@ function storeOf(database: Database, views: Views): StateStore {
       const report = unlessClosed(done)
       database.estimateBytes(range).then(
         (bytes) => report(undefined, bytes),
-        (error: unknown) => report(toDiskFault('read the state store', error), 0)
+        (error: unknown) => report(toDiskFault(READ, error), 0)
       )
     },
     space: () => database.space(),

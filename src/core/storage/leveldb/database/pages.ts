@@ -1,9 +1,15 @@
 import type { ClassicLevel, Iterator, IteratorOptions } from 'classic-level'
 import { errorCode } from '../../../../base/platform/errors.ts'
-import { isLastPage, type KeyRange, PAGE_BYTES } from '../../../../base/platform/state-store.ts'
-import { compareBytes, NO_BYTES, toPlainBytes } from '../../../../base/protocol/bytes.ts'
+import {
+  isLastPage,
+  type KeyRange,
+  type KeysQuery,
+  type KeyTexts,
+  PAGE_BYTES
+} from '../../../../base/platform/state-store.ts'
+import { compareBytes, toPlainBytes } from '../../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../../base/protocol/encoding/slab.ts'
-import { keyText } from '../../structures/key-text.ts'
+import { keyOfText, keyText } from '../../structures/key-text.ts'
 import { withoutMarker } from './empty-values.ts'
 
 export type Level = ClassicLevel<Uint8Array, Uint8Array>
@@ -75,6 +81,44 @@ export async function readVerifiedPage(
   return page
 }
 
+/** Reads keys as `StateStore.listKeys` defines them. */
+export async function readVerifiedKeys(
+  level: Level,
+  query: KeysQuery,
+  checks: ReadChecks | undefined
+): Promise<KeyTexts> {
+  const { gte, lt } = query
+  const ascii = isAscii(gte) && isAscii(lt) && (await readKeys(level, query, textOptions(query)))
+  const isExact = ascii && !ascii.texts.some((text) => NOT_ASCII.test(text))
+  const list = isExact ? ascii : await readKeys(level, query, { gte, lt })
+  checks?.verifyRead([[gte, list.next ?? lt]])
+  return list
+}
+
+async function readKeys<Field extends Uint8Array | string>(
+  level: Level,
+  { countMax, bytesMax }: KeysQuery,
+  range: IteratorOptions<Field, Field>
+): Promise<KeyTexts> {
+  const options = { ...range, values: false, valueEncoding: 'utf8', highWaterMarkBytes: bytesMax }
+  let isLast = false
+  const read = async (iterator: LevelIterator<Field>, keys: Field[]): Promise<number> => {
+    let bytes = 0
+    while (!isLast && keys.length < countMax && bytes <= bytesMax) {
+      const rows = await iterator.nextv(Math.min(KEYS_PER_TURN, countMax - keys.length))
+      for (const { 0: key } of rows) {
+        keys.push(key)
+        bytes += key.length
+      }
+      isLast = rows.length === 0
+    }
+    return bytes
+  }
+  const keys = await iterate<Field, Field>(level, options, (key) => key, read)
+  const texts = keys.map((key) => (typeof key === 'string' ? key : keyText(key)))
+  return { texts, next: isLast ? undefined : keyOfText(`${texts.at(-1)}\0`) }
+}
+
 /**
  * Reads a range of one key. Without a limit, the iterator reaches its end and checks its status.
  */
@@ -94,17 +138,23 @@ export async function readRow(level: Level, { gte, lt }: KeyRange): Promise<Entr
 
 /** Unlike that of node:buffer, it is safe for short arrays; see base/platform/crc32.ts. */
 const isAscii = (key: Uint8Array): boolean => key.every((byte) => byte < 0x80)
+const NOT_ASCII = /\P{ASCII}/u
+
+/** Makes classic-level return strings. The bounds must be ASCII. */
+function textOptions({ gte, lt, reverse = false }: KeyRange): IteratorOptions<string, string> {
+  return { gte: keyText(gte), lt: keyText(lt), reverse, keyEncoding: 'utf8', valueEncoding: 'utf8' }
+}
 
 /** Reads a page as `StateView.page` defines it. */
 export async function readPage(level: Level, range: KeyRange, limit: number): Promise<Entry[]> {
-  const { gte, lt, reverse = false, skip, areKeysEnough } = range
-  const mayBeAscii = (range.isAscii || areKeysEnough) && isAscii(gte) && isAscii(lt)
+  const { gte, lt, reverse = false, skip } = range
+  const mayBeAscii = range.isAscii && isAscii(gte) && isAscii(lt)
   const ascii = mayBeAscii && (await readAscii(level, range, limit))
   if (ascii) return ascii
-  return await iterate(
+  return await iterate<Uint8Array, Entry>(
     level,
-    { gte, lt, reverse, values: !areKeysEnough || skip !== undefined },
-    (key) => key,
+    { gte, lt, reverse },
+    ([key]) => key,
     (iterator, entries) =>
       skip === undefined
         ? readRows(iterator, limit, entries, toPlainBytes)
@@ -132,20 +182,15 @@ async function readAscii(
     allBits |= bits
     return bytes
   }
-  const { gte, lt, reverse = false, areKeysEnough } = range
-  const options = {
-    gte: keyText(gte),
-    lt: keyText(lt),
-    reverse,
-    values: !areKeysEnough,
-    keyEncoding: 'utf8',
-    valueEncoding: 'utf8'
-  }
+  const options = textOptions(range)
   const page =
-    limit <= (areKeysEnough ? KEYS_PER_TURN : ROWS_PER_TURN)
+    limit <= ROWS_PER_TURN
       ? await readAtOnce(level, { ...options, limit }, toBytes)
-      : await iterate<string>(level, options, keyText, (iterator, entries) =>
-          readRows(iterator, limit, entries, toBytes)
+      : await iterate<string, Entry>(
+          level,
+          options,
+          ([key]) => keyText(key),
+          (iterator, entries) => readRows(iterator, limit, entries, toBytes)
         )
   return allBits < 0x80 ? page : undefined
 }
@@ -183,25 +228,25 @@ async function readToEnd(this: NativeIterator, limit: number): Promise<[string, 
 }
 
 /** Opens an iterator for `read`, which fills `entries` and resolves to their size in bytes. */
-async function iterate<Field>(
+async function iterate<Field, Row>(
   level: Level,
   options: IteratorOptions<Field, Field>,
-  toField: (key: Uint8Array) => Field,
-  read: (iterator: LevelIterator<Field>, entries: Entry[]) => Promise<number>
-): Promise<Entry[]> {
+  keyOf: (row: Row) => Field,
+  read: (iterator: LevelIterator<Field>, entries: Row[]) => Promise<number>
+): Promise<Row[]> {
   const { signal } = new AbortController()
   const iterator = level.iterator<Field, Field>({
+    highWaterMarkBytes: PAGE_BYTES,
     ...options,
-    signal,
-    highWaterMarkBytes: PAGE_BYTES
+    signal
   })
   try {
-    const entries: Entry[] = []
+    const entries: Row[] = []
     const bytes = await read(iterator, entries)
     const last = entries.at(-1)
     if (last === undefined) return entries
     // After a seek, even an iterator that had ended performs the next read, which frees the copy.
-    if (bytes > RETAINED_BYTES_MAX) iterator.seek(toField(last[0]))
+    if (bytes > RETAINED_BYTES_MAX) iterator.seek(keyOf(last))
     await checkStatus(iterator, signal)
     return entries
   } finally {
@@ -254,7 +299,7 @@ function addRows<Field extends Uint8Array | string>(
   let bytes = bytesBefore
   for (const [key, value] of rows) {
     if (bytes >= PAGE_BYTES) break
-    const entry = [toBytes(key), value ? withoutMarker(toBytes(value)) : NO_BYTES] as const
+    const entry = [toBytes(key), withoutMarker(toBytes(value))] as const
     entries.push(entry)
     bytes += key.length + entry[1].length
   }

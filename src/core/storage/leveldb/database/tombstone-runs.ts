@@ -2,11 +2,14 @@ import { indexOfFirst } from '../../../../base/platform/binary-search.ts'
 import { DiskFault } from '../../../../base/platform/disk.ts'
 import {
   type KeyRange,
+  type KeysQuery,
+  type KeyTexts,
   PAGE_BYTES,
   type StateWrite
 } from '../../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../../base/protocol/bytes.ts'
 import { keyAfter } from '../../../../base/protocol/reads/scan.ts'
+import { hashKey, type Keyed, KeyTable } from '../../structures/key-table.ts'
 import { keyText } from '../../structures/key-text.ts'
 import type { Entry } from './pages.ts'
 import { RecentDeletes } from './recent-deletes.ts'
@@ -58,8 +61,8 @@ type IsDeleted = (key: Uint8Array) => boolean
  * far outside its range, and steps over every tombstone on the way. So a page is read in sections:
  * an iterator ends at the row before a run, and the next one begins at the row after it.
  *
- * Pages are correct as long as no row lies between the bounds of a run, and cheap as long as both
- * bounds are live rows. `write` maintains both conditions. Compactions could not replace this: a
+ * No row may lie between the bounds of a run, and both bounds must be live rows, or a run could
+ * grow into the next. `write` maintains both conditions. Compactions could not replace this: a
  * queue creates tombstones all the time, and each compaction rewrites megabytes of other rows.
  */
 export class TombstoneRuns {
@@ -102,6 +105,24 @@ export class TombstoneRuns {
     return entries
   }
 
+  /** Lists keys as `StateStore.listKeys` defines them. `list` opens an iterator. */
+  async listKeys(
+    query: KeysQuery,
+    list: (part: KeysQuery) => Promise<KeyTexts>
+  ): Promise<KeyTexts> {
+    if (compareBytes(query.gte, query.lt) >= 0) return { texts: [], next: undefined }
+    const { range, gap, rest } = firstSection(this.#runs, query)
+    const { texts, next } = gap
+      ? { texts: this.#readBounds(gap, range).map(([key]) => keyText(key)), next: undefined }
+      : await list({ ...query, lt: range.lt })
+    if (next !== undefined || rest === undefined) return { texts, next }
+    const countMax = query.countMax - texts.length
+    const bytesMax = texts.reduce((left, { length }) => left - length, query.bytesMax)
+    if (countMax <= 0 || bytesMax < 0) return { texts, next: rest.gte }
+    const later = await this.listKeys({ ...query, gte: rest.gte, countMax, bytesMax }, list)
+    return { texts: texts.concat(later.texts), next: later.next }
+  }
+
   /** Calls `commit` to write `batch`. No page may be read until the result settles. */
   async write(batch: readonly StateWrite[], commit: () => Promise<void>): Promise<void> {
     await this.endSearch()
@@ -130,8 +151,7 @@ export class TombstoneRuns {
     if (runs.length === 0) return await commit()
     // A batch that fails may have been written nevertheless.
     this.#runs = []
-    const texts = new Set(deleted.map(keyText))
-    const isDeleted: IsDeleted = (key) => texts.size > 0 && texts.has(keyText(key))
+    const isDeleted = membershipOf(deleted)
     const extended = await noneIfUnreadable(this.#extendDown(runs, isDeleted))
     await commit()
     this.#keep(await noneIfUnreadable(this.#update(extended, batch, isDeleted)))
@@ -240,6 +260,16 @@ function isNew({ gte, last }: Run, runs: readonly Run[]): boolean {
   return next === undefined || compareBytes(last, next.gte) <= 0
 }
 
+/** A Set of the keys as strings would cost more than LevelDB takes to delete them. */
+function membershipOf(keys: readonly Uint8Array[]): IsDeleted {
+  const [table, [seed = 0]] = [new KeyTable<Keyed>(), crypto.getRandomValues(new Int32Array(1))]
+  for (const key of keys) {
+    const hash = hashKey(key, seed)
+    if (table.get(key, hash) === undefined) table.add({ key, hash })
+  }
+  return (key) => table.get(key, hashKey(key, seed)) !== undefined
+}
+
 /** The keys of the rows that `batch` leaves between the bounds of each run, by their text. */
 function keysInside(
   runs: readonly Run[],
@@ -247,6 +277,7 @@ function keysInside(
 ): Map<Run, Map<string, Uint8Array>> {
   const keys = new Map<Run, Map<string, Uint8Array>>()
   for (const { key, value } of batch) {
+    if (value === undefined && keys.size === 0) continue
     const run = firstAbove(runs, key)
     if (run === undefined || compareBytes(key, run.gte) <= 0) continue
     if (value === undefined) keys.get(run)?.delete(keyText(key))

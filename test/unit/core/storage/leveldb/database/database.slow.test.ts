@@ -3,7 +3,9 @@ import os from 'node:os'
 import path from 'node:path'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { seededRandom } from '../../../../../../src/base/platform/random.ts'
+import type { KeysQuery } from '../../../../../../src/base/platform/state-store.ts'
 import { Database } from '../../../../../../src/core/storage/leveldb/database/database.ts'
+import { keyText } from '../../../../../../src/core/storage/structures/key-text.ts'
 import { scaled, seeds } from '../../../../../scale.ts'
 
 const KEY = Uint8Array.of(1)
@@ -88,6 +90,14 @@ test.each(seeds(scaled(2, 40)))(
       const hooks = { onWaiting: () => later.push(check(), check()), beforeBatch: async () => {} }
       await Promise.all([...earlier, database.write(batch, hooks)])
       await Promise.all(later)
+      const listed: string[] = []
+      for (let gte: Uint8Array | undefined = keyOf(0); gte !== undefined;) {
+        const query: KeysQuery = { gte, lt: keyOf(40), countMax: 1 + (round % 9), bytesMax: 9 }
+        const { texts, next } = await database.listKeys(query)
+        listed.push(...texts)
+        gte = next
+      }
+      expect(listed).toEqual(model.flatMap((value, n) => (value ? keyText(keyOf(n)) : [])))
       if (round === 50) await database.compact(ALL.gte, ALL.lt)
     }
   }

@@ -3,7 +3,11 @@ import os from 'node:os'
 import path from 'node:path'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
 import { DiskFault } from '../../../../../../src/base/platform/disk.ts'
-import { type KeyRange, PAGE_BYTES } from '../../../../../../src/base/platform/state-store.ts'
+import {
+  type KeyRange,
+  type KeyTexts,
+  PAGE_BYTES
+} from '../../../../../../src/base/platform/state-store.ts'
 import { utf8 } from '../../../../../../src/base/protocol/bytes.ts'
 import { Database } from '../../../../../../src/core/storage/leveldb/database/database.ts'
 import { keyText } from '../../../../../../src/core/storage/structures/key-text.ts'
@@ -42,7 +46,6 @@ async function keysOf(range: KeyRange, limit: number): Promise<string> {
 describe.each([
   { page: 'the last page', range: ALL, limit: 9, valueBytes: 1 },
   { page: 'a full page', range: ALL, limit: 3, valueBytes: 1 },
-  { page: 'a page of keys', range: { ...ALL, areKeysEnough: true }, limit: 300, valueBytes: 1 },
   { page: 'a page of ASCII rows', range: { ...ALL, isAscii: true }, limit: 3, valueBytes: 1 },
   {
     page: 'a page of large ASCII rows',
@@ -94,15 +97,45 @@ test.each([[[0, 0x7f]], [[0xc3, 0xa4]], [[0xff]], [[0xef, 0xbb, 0xbf]]])(
   }
 )
 
+/** The lists in which `ALL` is read. */
+async function listsOf(countMax: number, bytesMax = PAGE_BYTES): Promise<(readonly string[])[]> {
+  const lists: (readonly string[])[] = []
+  for (let gte: Uint8Array | undefined = ALL.gte; gte !== undefined;) {
+    const { texts, next }: KeyTexts = await database.listKeys({ ...ALL, gte, countMax, bytesMax })
+    lists.push(texts)
+    gte = next
+  }
+  return lists
+}
+
 test.each([[[0, 0x7f]], [[0xc3, 0xa4]], [[0xff]]])(
-  'the hint `areKeysEnough` leaves out the values, and keeps a key with the bytes %j',
+  'a list keeps a key with the bytes %j, wherever it ends',
   async (bytes) => {
     const keys = [utf8('a'), Uint8Array.of(0x62, ...bytes), utf8('c')]
     await database.write(keys.map((key) => ({ key, value: Uint8Array.of(0xff) })))
-    const page = await database.read((readPage) => readPage({ ...ALL, areKeysEnough: true }, 9))
-    expect(page).toEqual(keys.map((key) => [key, utf8('')]))
+    for (const countMax of [1, 2, 3, 4])
+      expect((await listsOf(countMax)).flat()).toEqual(keys.map(keyText))
   }
 )
+
+test('a list of long keys ends soon after its limit of bytes', async () => {
+  const texts = Array.from({ length: 100 }, (_, i) => `k${100 + i}`.padEnd(1_000, 'x'))
+  await database.write(texts.map((text) => ({ key: utf8(text), value: utf8('v') })))
+  for (const bytesMax of [0, 8_000]) {
+    const lists = await listsOf(4_096, bytesMax)
+    expect(lists.flat()).toEqual(texts)
+    expect(Math.max(...lists.map(({ length }) => length))).toBe(1 + bytesMax / 1_000)
+  }
+})
+
+test.each([3, 9])('a list of %i keys fails as long as a table cannot be opened', async (count) => {
+  const table = await writeAroundTable(1)
+  const list = () => database.listKeys({ ...ALL, countMax: count, bytesMax: PAGE_BYTES })
+  fs.renameSync(table, `${table}.moved`)
+  await expect(list()).rejects.toThrow(DiskFault)
+  fs.renameSync(`${table}.moved`, table)
+  expect((await list()).texts).toContain('c')
+})
 
 test.each([3, 200])('a database may close while it reads %i ASCII rows', async (limit) => {
   await writeAroundTable(PAGE_BYTES / 16)

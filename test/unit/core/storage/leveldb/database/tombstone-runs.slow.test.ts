@@ -1,6 +1,11 @@
 import { beforeEach, describe, expect, test } from 'vitest'
-import type { StateWrite } from '../../../../../../src/base/platform/state-store.ts'
+import type {
+  KeysQuery,
+  KeyTexts,
+  StateWrite
+} from '../../../../../../src/base/platform/state-store.ts'
 import { utf8 } from '../../../../../../src/base/protocol/bytes.ts'
+import { keyAfter } from '../../../../../../src/base/protocol/reads/scan.ts'
 import { prefixRange } from '../../../../../../src/core/storage/layout/store-keys.ts'
 import { TombstoneRuns } from '../../../../../../src/core/storage/leveldb/database/tombstone-runs.ts'
 import { keyText } from '../../../../../../src/core/storage/structures/key-text.ts'
@@ -109,6 +114,29 @@ describe.each([false, true])('reverse: %s', (reverse) => {
     })
     expect(steps).toBeLessThan(50)
   })
+})
+
+test.each([1, 2, 3, 99])('lists of %i keys avoid the runs, and lose no key', async (countMax) => {
+  const live = ['ka', 'kb', 'km000700x', 'km001400x', 'ky', 'kz']
+  await write(live, keysOf('km', 0, DELETED))
+  await scan('k', false, 99)
+  const list = async (part: KeysQuery): Promise<KeyTexts> => {
+    const keys = (await level.page(part, part.countMax)).map(([key]) => key)
+    const last = keys[part.countMax - 1]
+    return { texts: keys.map(keyText), next: last && keyAfter(last) }
+  }
+  const lists: (readonly string[])[] = []
+  const steps = await stepsOf(async () => {
+    for (let gte: Uint8Array | undefined = utf8('k'); gte !== undefined;) {
+      const query: KeysQuery = { gte, lt: utf8('l'), countMax, bytesMax: 999 }
+      const { texts, next } = await runs.listKeys(query, list)
+      lists.push(texts)
+      gte = next
+    }
+  })
+  expect(lists.flat()).toEqual(live)
+  expect(lists.length).toBeLessThanOrEqual(Math.ceil((live.length + 1) / countMax))
+  expect(steps).toBeLessThan(30)
 })
 
 test('the least recently read run is forgotten first', async () => {

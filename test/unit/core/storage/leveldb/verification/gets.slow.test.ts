@@ -107,3 +107,17 @@ test.each(CASES)('a %s of %s is right or fails after damage to %s', async (read,
       message: expect.stringMatching(/\.ldb is damaged/)
     })
 })
+
+test('a list of keys fails after damage to a name', async () => {
+  const directory = fs.mkdtempSync(path.join(root, 'copy-'))
+  fs.cpSync(original, directory, { recursive: true })
+  const store = await open(directory)
+  const query = { gte: utf8('k'), lt: utf8('n'), countMax: 9, bytesMax: 999 }
+  const list = () => new Promise((done) => store.listKeys?.(query, done))
+  expect(await list()).toEqual({ texts: [OVERWRITTEN, CREATED], next: undefined })
+  const tables = fs.readdirSync(directory).filter((name) => /^\d+\.ldb$/.test(name))
+  const file = path.join(directory, tables.sort().at(-1) as string)
+  changeBytes({ file, offset: fs.readFileSync(file).indexOf(DELETED), length: 1 }, () => 0x6d)
+  expect(await list()).toMatchObject({ isDamage: true })
+  await closeStore(store)
+})
