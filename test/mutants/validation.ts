@@ -155,5 +155,17 @@ export const VALIDATION_MUTANTS: readonly Mutant[] = [
         to: 'groupsIn(range.partitions).length < 0'
       }
     ]
+  },
+  {
+    id: 'M9113',
+    description: 'a scan ignores the pending chunks of a large write',
+    detectedBy,
+    edits: [
+      {
+        file: 'src/core/replication/writes/validation.ts',
+        from: 'states.partitions.some(isChunked)',
+        to: 'states.partitions.slice(0, 0).some(isChunked)'
+      }
+    ]
   }
 ]

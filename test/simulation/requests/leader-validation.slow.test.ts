@@ -14,6 +14,7 @@ import {
 } from '../../support/simulation/program.ts'
 import { configure } from '../changes/fixture.ts'
 import { logsOn } from '../logs/fixture.ts'
+import { Connection, homeLeader, numbered } from '../redis/connection.ts'
 
 // Goal: a leader that validates reads from its memory lets no stale read commit, and a transaction
 // that is older than that memory still commits. Method: others act between reads and commit.
@@ -21,9 +22,12 @@ import { logsOn } from '../logs/fixture.ts'
 const LONG = { timeout: 600_000 }
 const SMALL_MEMORY = { recentWriteBytesMax: 20_000 }
 
-async function countIn(tx: Pick<Tx, 'scan'>, prefix: string): Promise<number> {
+async function countIn(
+  tx: Pick<Tx, 'scan'>,
+  range: string | { start: string; end: string }
+): Promise<number> {
   let count = 0
-  for await (const _ of tx.scan({ prefix })) count++
+  for await (const _ of tx.scan(typeof range === 'string' ? { prefix: range } : range)) count++
   return count
 }
 
@@ -220,6 +224,38 @@ test('the flush of a Redis database repeats a scan of its keys', async () => {
     expect(seen).toEqual([1, 0])
   })
 })
+
+test.each(['writes', 'only reads'])(
+  'pending chunks outdate a scan of a callback that %s',
+  (what) => {
+    const limits = { redisInlineUnitsMax: 0, redisChunkRowsMax: 1 }
+    return runProgram('chunks', { logs: 1, limits }, async (program) => {
+      const {
+        clients: [kv, writer],
+        cluster,
+        runtime
+      } = program
+      const { state } = homeLeader(cluster).replica
+      // Group n has partition n - 1, so this is the next partition.
+      const elsewhere = keyIn(state.group % PARTITIONS, 'elsewhere')
+      const mset = ['mset', ...[...numbered('k', 100), 'z'].flatMap((key) => [key, 'v'])]
+      const seen: number[] = []
+      await kv.transaction(async (tx) => {
+        // The range is in all partitions, so no request waits for the one that has the chunks.
+        seen.push(await countIn(tx, { start: '{redis:0}z', end: '{redis:1}' }))
+        if (tx.attempt === 1) {
+          new Connection(cluster).send(mset)
+          while (state.chunks.pending === undefined) await runtime.sleep(1)
+          await writer.put(elsewhere, 'after the large write')
+          expect(state.chunks.pending?.count).toBeGreaterThan(80)
+        }
+        if (what === 'writes') tx.put(elsewhere, seen.at(-1))
+        else await tx.get(elsewhere)
+      }, LONG)
+      expect([seen[0], seen.at(-1)]).toEqual([0, 1])
+    })
+  }
+)
 
 test.each(['key', 'absent key', 'range'])('a read-only callback checks an earlier %s', (what) =>
   runProgram('read-only', { logs: 1 }, async ({ clients: [kv, writer] }) => {
