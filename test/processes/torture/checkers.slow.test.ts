@@ -1,8 +1,17 @@
+import type { Tx } from 'keymesh'
 import { expect, test } from 'vitest'
 import type { HttpResponse } from '../../../cluster/http-connection.ts'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import type { Caller, KeyRequest, KeyResult } from '../../torture/callers.ts'
-import { HttpTransactor, type Request } from '../../torture/transactors.ts'
+import {
+  type Client,
+  ClientTransactor,
+  HttpTransactor,
+  type Request,
+  type TransactionResult
+} from '../../torture/transactors.ts'
+import { Lists } from '../../torture/workloads/lists.ts'
+import { StatusTracker } from '../../torture/workloads/status-tracker.ts'
 import { TransactionWorkload } from '../../torture/workloads/transactions.ts'
 
 // Tests the transaction checkers of the torture test against an in-memory store with planted bugs.
@@ -42,6 +51,10 @@ class Store implements Caller {
 
   constructor(bug?: Bug) {
     this.#bug = bug
+  }
+
+  get entries(): ReadonlyMap<string, StoredValue> {
+    return this.#entries
   }
 
   send({ key, call }: KeyRequest): Promise<KeyResult> {
@@ -123,6 +136,62 @@ class Store implements Caller {
   }
 }
 
+/** The existing keys of a scanned range are checked, and with `range` also the keys created in it. */
+type ScanCheck = 'range' | 'existing keys'
+
+/** Runs callbacks optimistically. `meanwhile` runs between the first attempt and its commit. */
+class Callbacks extends ClientTransactor {
+  readonly #store: Store
+  readonly #scanCheck: ScanCheck
+  readonly #meanwhile: () => Promise<unknown>
+
+  constructor(store: Store, scanCheck: ScanCheck, meanwhile: () => Promise<unknown>) {
+    super({} as Client)
+    this.#store = store
+    this.#scanCheck = scanCheck
+    this.#meanwhile = meanwhile
+  }
+
+  override run(request: Request): Promise<TransactionResult> {
+    return this.#store.transactor.run(request)
+  }
+
+  override snapshot(keys: readonly string[]): Promise<TransactionResult> {
+    return this.#store.transactor.snapshot(keys)
+  }
+
+  override async transaction(
+    body: (tx: Tx<string>) => Promise<void>,
+    meanwhile = this.#meanwhile
+  ): Promise<TransactionResult> {
+    const before = new Map(this.#store.entries)
+    const checks: ((key: string) => boolean)[] = []
+    const ops: { put: string; value: string }[] = []
+    const tx = {
+      getMany: (keys: readonly string[]) => {
+        checks.push((key) => keys.includes(key))
+        return keys.map((key) => before.get(key)?.value)
+      },
+      scan: ({ start, end }: { start: string; end: string }) => {
+        const isInRange = (key: string): boolean => key >= start && key < end
+        checks.push((key) => isInRange(key) && (this.#scanCheck === 'range' || before.has(key)))
+        return [...before].flatMap(([key, { value }]) => (isInRange(key) ? [{ key, value }] : []))
+      },
+      put: (put: string, value: string) => {
+        checks.push((key) => key === put)
+        ops.push({ put, value })
+      }
+    }
+    await body(tx as unknown as Tx<string>)
+    await meanwhile()
+    const isOutdated = this.#store.entries
+      .entries()
+      .some(([key, entry]) => entry !== before.get(key) && checks.some((covers) => covers(key)))
+    if (isOutdated) return this.transaction(body, () => Promise.resolve())
+    return this.run({ if: [], ops, else: [] })
+  }
+}
+
 function answer(status: number, json: object): HttpResponse {
   return { status, head: '', body: JSON.stringify(json), isUnsent: false }
 }
@@ -152,3 +221,29 @@ for (const bug of ['half', 'stale', 'committed', 'aborted', 'false-failure'] as 
     expect((await findAnomalies(bug)).length).toBeGreaterThan(0)
   })
 }
+
+async function findAnomaliesOfScans(scanCheck: ScanCheck): Promise<string[]> {
+  const store = new Store()
+  const random = seededRandom('scans')
+  const lists = new Lists('l', 1, random, new StatusTracker(random))
+  const client: Caller = {
+    name: 'client',
+    session: 'client',
+    transactor: new Callbacks(store, scanCheck, () => lists.step(store)),
+    send: (request) => store.send(request),
+    close: () => store.close()
+  }
+  for (let i = 0; i < TRANSACTIONS; i++) await lists.step(client)
+  expect(await lists.finish(store)).toEqual([])
+  return lists.check()
+}
+
+test('the checkers accept scans whose ranges are checked', async () => {
+  expect(await findAnomaliesOfScans('range')).toEqual([])
+})
+
+test('the checkers detect write skew through a phantom', async () => {
+  expect(await findAnomaliesOfScans('existing keys')).toContainEqual(
+    expect.stringContaining('write skew')
+  )
+})

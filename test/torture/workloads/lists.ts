@@ -1,4 +1,4 @@
-import type { TxnOp } from 'keymesh'
+import type { Tx, TxnOp } from 'keymesh'
 import type { Random } from '../../../src/base/platform/random.ts'
 import { checkListAppend } from '../../support/checkers/list-append/list-append.ts'
 import type { Step, Transaction } from '../../support/checkers/list-append/transactions.ts'
@@ -10,8 +10,6 @@ import type { StatusTracker, TransactionStatus } from './status-tracker.ts'
 const LISTS = 4
 /** Per transaction. */
 const LISTS_TOUCHED_MAX = 3
-/** A new list is started when an active list exceeds this length. */
-const ELEMENTS_MAX = 40
 
 type Invocation = Pick<Transaction, 'client' | 'called' | 'steps'>
 
@@ -25,18 +23,22 @@ interface ListRead {
 
 /**
  * The list-append workload. It mixes every transaction API with single-key reads and
- * compare-and-set appends. The history must be strictly serializable.
+ * compare-and-set appends. The history must be strictly serializable. A scan counts as a read of
+ * every list in its range, present or not, so a phantom shows as a cycle like any other missed write.
  */
 export class Lists {
   readonly #prefix: string
+  readonly #elementsMax: number
   readonly #random: Random
   readonly #tracker: StatusTracker
   readonly #history: { readonly invocation: Invocation; readonly status: TransactionStatus }[] = []
   readonly #lists: string[] = []
   #elements = 0
 
-  constructor(prefix: string, random: Random, tracker: StatusTracker) {
+  /** A new list is started when an active list is longer than `elementsMax`. */
+  constructor(prefix: string, elementsMax: number, random: Random, tracker: StatusTracker) {
     this.#prefix = prefix
+    this.#elementsMax = elementsMax
     this.#random = random
     this.#tracker = tracker
     for (let i = 0; i < LISTS; i++) this.#addList()
@@ -50,7 +52,7 @@ export class Lists {
     const lists = this.#pickLists()
     if (choice < 4) return this.#snapshot(caller, lists)
     const { transactor } = caller
-    if (transactor.type === 'http' || choice < 6) return this.#compareAndSet(caller, lists)
+    if (transactor.type === 'http' || choice < 5) return this.#compareAndSet(caller, lists)
     return this.#runInteractive(caller, transactor, lists)
   }
 
@@ -167,12 +169,14 @@ export class Lists {
     const called = performance.now()
     const attempts: Step[][] = []
     const appended = new Set(lists.filter(() => this.#random.below(3) > 0))
+    const scans = this.#random.below(3) > 0
+    const read = scans ? this.#rangeAround(lists) : lists
     const result = await transactor.transaction(async (tx) => {
       const steps: Step[] = []
       attempts.push(steps)
-      const values = await tx.getMany(lists)
-      steps.push(...readSteps(lists, values))
-      for (const [i, key] of lists.entries()) {
+      const values = await (scans ? this.#scan(tx, read) : tx.getMany(read))
+      steps.push(...readSteps(read, values))
+      for (const [i, key] of read.entries()) {
         if (!appended.has(key)) continue
         const element = this.#nextElement()
         steps.push({ type: 'append', key, element })
@@ -184,6 +188,21 @@ export class Lists {
     for (const steps of attempts) this.#record({ caller, called, steps }, FAILED)
     if (last !== undefined) this.#record({ caller, called, steps: last }, result)
     return result.code
+  }
+
+  /** Consecutive lists that include `lists` and one more of the active ones. */
+  #rangeAround(lists: readonly string[]): readonly string[] {
+    const positions = [...lists, this.#pickList()].map((list) => this.#lists.lastIndexOf(list))
+    return this.#lists.slice(Math.min(...positions), Math.max(...positions) + 1)
+  }
+
+  /** Returns the values of consecutive lists, as `getMany` would. */
+  async #scan(tx: Tx<string>, lists: readonly string[]): Promise<(string | undefined)[]> {
+    const range = { prefix: this.#prefix, start: lists[0] as string, end: `${lists.at(-1)}\0` }
+    const found = new Map<string, string>()
+    for await (const { key, value } of tx.scan({ ...range, reverse: this.#random.below(2) === 0 }))
+      found.set(key, value)
+    return lists.map((list) => found.get(list))
   }
 
   async #read(
@@ -213,13 +232,14 @@ export class Lists {
       status: this.#tracker.track(result)
     })
     for (const step of steps) {
-      if (step.type !== 'read' || step.elements.length <= ELEMENTS_MAX) continue
+      if (step.type !== 'read' || step.elements.length <= this.#elementsMax) continue
       if (this.#lists.lastIndexOf(step.key) >= this.#lists.length - LISTS) this.#addList()
     }
   }
 
+  /** The keys sort in the order of `#lists`. */
   #addList(): void {
-    this.#lists.push(`${this.#prefix}${this.#lists.length}`)
+    this.#lists.push(this.#prefix + String(this.#lists.length).padStart(6, '0'))
   }
 
   #nextElement(): string {

@@ -5,18 +5,24 @@ import { Lists } from './lists.ts'
 import { MirroredCounter } from './mirrored-counter.ts'
 import { StatusTracker } from './status-tracker.ts'
 
+const LONG_LIST_ELEMENTS = 40
+const SHORT_LIST_ELEMENTS = 1
+
 /** Combines the list, bank and mirrored-counter workloads with transaction status queries. */
 export class TransactionWorkload {
   readonly #random: Random
   readonly #tracker: StatusTracker
-  readonly #lists: Lists
+  readonly #longLists: Lists
+  /** Many appends to these create a key, which is a phantom to a concurrent scan. */
+  readonly #shortLists: Lists
   readonly #accounts: Accounts
   readonly #counter: MirroredCounter
 
   constructor(prefix: string, random: Random) {
     this.#random = random
     this.#tracker = new StatusTracker(random)
-    this.#lists = new Lists(`${prefix}/list`, random, this.#tracker)
+    this.#longLists = new Lists(`${prefix}/long`, LONG_LIST_ELEMENTS, random, this.#tracker)
+    this.#shortLists = new Lists(`${prefix}/short`, SHORT_LIST_ELEMENTS, random, this.#tracker)
     this.#accounts = new Accounts(`${prefix}/account`, random, this.#tracker)
     this.#counter = new MirroredCounter(`${prefix}/tally`, random, this.#tracker)
   }
@@ -32,7 +38,7 @@ export class TransactionWorkload {
   }
 
   get lists(): Lists['history'] {
-    return this.#lists.history
+    return [...this.#longLists.history, ...this.#shortLists.history]
   }
 
   /** Number of committed bank transfers of the caller `name`. */
@@ -44,7 +50,7 @@ export class TransactionWorkload {
   async step(caller: Caller): Promise<string> {
     const choice = this.#random.below(12)
     if (choice < 1 && (await this.#tracker.step(caller))) return ''
-    if (choice < 6) return this.#lists.step(caller)
+    if (choice < 6) return (choice < 3 ? this.#longLists : this.#shortLists).step(caller)
     return choice < 10 ? this.#accounts.step(caller) : this.#counter.step(caller)
   }
 
@@ -54,15 +60,16 @@ export class TransactionWorkload {
    */
   async finish(caller: Caller): Promise<string[]> {
     const problems: string[] = []
-    for (const part of [this.#tracker, this.#lists, this.#accounts, this.#counter]) {
-      problems.push(...(await part.finish(caller)))
-    }
+    for (const part of this.#parts) problems.push(...(await part.finish(caller)))
     return problems
   }
 
   /** Returns the anomalies. Call `finish` first. */
   check(): string[] {
-    const parts = [this.#tracker, this.#lists, this.#accounts, this.#counter]
-    return parts.flatMap((part) => part.check())
+    return this.#parts.flatMap((part) => part.check())
+  }
+
+  get #parts() {
+    return [this.#tracker, this.#longLists, this.#shortLists, this.#accounts, this.#counter]
   }
 }
