@@ -92,6 +92,27 @@ export class Lists {
     })
   }
 
+  /**
+   * Scans the lists of one prefix, and appends to one of them. Of two copies that begin together,
+   * both scan the same range, and the second commit arrives before the first is applied.
+   */
+  readonly skew = (kv: KeyMesh): Promise<void> => {
+    const first = this.#first
+    const prefixes = [PREFIXES[first % PREFIXES.length] as string]
+    const range = { prefixes, start: restAt(first), end: restAt(first + WINDOW), reverse: false }
+    const slots = this.#lists.filter(({ prefix }) => prefixes.includes(prefix))
+    const key = keyOf(pick(this.#random, slots))
+    return this.#record('callback', async (recording) => {
+      const callback = async (tx: Tx): Promise<void> => {
+        const seen = await scan(tx, range, slots)
+        const element = `e${++this.#drawn}`
+        tx.put(key, [...((new Map(seen).get(key) ?? []) as string[]), element])
+        recording.steps = [...seen.map(readStep), { type: 'append', key, element }]
+      }
+      await kv.transaction(callback, { timeout: 5_000 })
+    })
+  }
+
   /** Appends to a list, or creates it, with a conditional put. */
   readonly append = (kv: KeyMesh): Promise<void> =>
     this.#record('put', async (recording) => {

@@ -2,11 +2,14 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { PROTOCOL_VERSION } from '../../../src/base/protocol/links/handshake.ts'
 import { between, pick } from '../../../src/testing/simulation/draws.ts'
+import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
 import type { Process, Simulator } from '../../../src/testing/simulation/simulator.ts'
 import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
+import { newestMap } from '../invariants/placement.ts'
 import type { DurationRange } from './fault.ts'
 
 const PAUSE_MS: DurationRange = [100, 4_000]
+const HURRIED_PAUSE_MS: DurationRange = [50, 400]
 const TIMEOUT_MS = 3_000
 
 const PREVIOUS_VERSION = PROTOCOL_VERSION - 1
@@ -41,6 +44,11 @@ export class Upgrades {
     if (this.isMixed) for (const node of cluster.nodes) node.version = PREVIOUS_VERSION
   }
 
+  /** Whether the cluster still has the previous version. */
+  get isOutdated(): boolean {
+    return this.isMixed && newestMap(this.#cluster)?.clusterVersion !== PROTOCOL_VERSION
+  }
+
   start(): void {
     if (this.#stopped) return
     this.#cluster.sim.schedule(
@@ -59,6 +67,22 @@ export class Upgrades {
 
   stop(): void {
     this.#stopped = true
+  }
+
+  /**
+   * Ends the rollbacks, updates the remaining nodes one by one, and requests the upgrade until it
+   * takes effect. Random updates seldom get that far in a short run.
+   */
+  complete(): void {
+    this.stop()
+    if (!this.isOutdated) return
+    const { nodes, sim } = this.#cluster
+    this.count++
+    const outdated = nodes.find(({ version }) => version !== PROTOCOL_VERSION)
+    if (outdated === undefined) this.#upgrade()
+    else install(outdated, PROTOCOL_VERSION)
+    const pauseMs = between(this.#random, HURRIED_PAUSE_MS)
+    sim.schedule(this.#process, pauseMs, 'next update', () => this.complete())
   }
 
   /** Makes the cluster form at the latest version after all. Call it before the nodes boot. */
@@ -87,10 +111,7 @@ export class Upgrades {
   /** Restarts a random node, usually with the new version and otherwise with the old version. */
   #replace(): void {
     const node = pick(this.#random, this.#cluster.nodes)
-    node.version = this.#random.below(4) === 0 ? PREVIOUS_VERSION : PROTOCOL_VERSION
-    if (node.server === undefined || node.server.versions.own === node.version) return
-    node.kill(false)
-    node.boot()
+    install(node, this.#random.below(4) === 0 ? PREVIOUS_VERSION : PROTOCOL_VERSION)
   }
 
   #upgrade(): void {
@@ -112,4 +133,12 @@ export class Upgrades {
       this.start()
     })
   }
+}
+
+/** A node that is down gets the version when it next boots. */
+function install(node: SimulatedNode, version: number): void {
+  node.version = version
+  if (node.server === undefined || node.server.versions.own === version) return
+  node.kill(false)
+  node.boot()
 }
