@@ -18,6 +18,7 @@ import { originOf } from '../../base/protocol/keys/origin.ts'
 import { ROUND_MEMBERS_MAX } from '../../base/protocol/limits.ts'
 import { LOCAL_COMMIT_MS } from '../../base/protocol/timing.ts'
 import type { Transact } from '../replication/replies.ts'
+import { keyText } from '../state/rows/row-keys.ts'
 import { TransactionMap } from '../state/two-phase-commit/transaction-map.ts'
 import {
   type Attempt,
@@ -52,6 +53,8 @@ interface Stream {
    */
   readonly isMixed: boolean
   readonly pending: PlannedChain[]
+  /** In a mixed stream: the participants of its last round, and the counters of its anchors. */
+  last: { readonly logs: string; readonly counters: ReadonlySet<string> } | undefined
   /** Set while the next round waits. */
   pause: Pause | undefined
 }
@@ -225,9 +228,21 @@ export class CommitRounds {
   }
 
   #isMixed(members: readonly Queued[]): boolean {
+    const [first] = members
+    if (first === undefined || this.#slowLogs.size > 0) return false
     // Only clients of 0.6.0 name predecessors. In separate rounds, most would be overtaken.
-    const isBusy = members.length > 1 || members[0]?.command.predecessors !== undefined
-    return isBusy && this.#slowLogs.size === 0
+    return members.length > 1 || first.command.predecessors !== undefined || this.#belongs(first)
+  }
+
+  /**
+   * A transaction whose only busy key is in its anchor is alone in its chain. It joins the others on
+   * that counter, unless it would then depend on further logs.
+   */
+  #belongs(queued: Queued): boolean {
+    const last = this.#streams.get(`${queued.anchor.log.group}:mixed`)?.last
+    if (last === undefined || !countersOf(queued).some((key) => last.counters.has(key)))
+      return false
+    return logsOf([this.#plan(queued)]).join() === last.logs
   }
 
   #start(queue: RoundQueue, chains: readonly (readonly Queued[])[]): void {
@@ -282,6 +297,7 @@ export class CommitRounds {
       queue,
       isMixed,
       pending: [],
+      last: undefined,
       pause: undefined
     }))
   }
@@ -323,7 +339,13 @@ export class CommitRounds {
       onEnded: () => this.#rounds.delete(round.id)
     })
     this.#rounds.set(round)
-    round.start(logsOf(chains.flatMap(({ attempts }) => attempts)))
+    const attempts = chains.flatMap((chain) => chain.attempts)
+    const logs = logsOf(attempts)
+    if (stream.isMixed) {
+      const counters = new Set(attempts.flatMap(({ queued }) => countersOf(queued)))
+      stream.last = { logs: logs.join(), counters }
+    }
+    round.start(logs)
   }
 
   /** Under load, the next chains wait for a round, so that more share their own. */
@@ -447,6 +469,12 @@ function priorityOf(members: readonly Queued[]): Priority | undefined {
       oldest = { time, id: Number.MAX_SAFE_INTEGER - originOf(command) }
   return oldest
 }
+
+/** The keys that the transaction increments in its anchor, by `keyText`. */
+const countersOf = ({ command }: Queued): readonly string[] =>
+  (command.operation.parts[0]?.writes ?? []).flatMap(({ type, key }) =>
+    type === 'increment' ? keyText(key) : []
+  )
 
 /** The logs in which the attempts prepare, ascending. */
 function logsOf(attempts: readonly Attempt[]): readonly LogId[] {

@@ -140,6 +140,18 @@ test('callers that call again at once stay in one round', async () => {
   })
 })
 
+test('orders that share only the counter of their anchor join the rounds of the others', async () => {
+  await runProgram('alone', { ...SHAPE, nodes: 5 }, async (program) => {
+    const caller = async (n: number): Promise<void> => {
+      const kv = program.clients[n % SHAPE.clients] as KeyMesh
+      const other = n % 2 === 0 ? { increment: STOCK } : { put: keyIn(1, `${n}/`), value: n }
+      for (const _ of upTo(30)) await kv.batch([{ increment: TOTAL }, other])
+    }
+    await Promise.all(upTo(32).map(caller))
+    expect(roundsOf(program)).toBeLessThan(45)
+  })
+})
+
 test('callers read what they have just committed without an extra request', async () => {
   await runProgram('again', SHAPE, async ({ clients: [kv] }) => {
     const calls = recordCalls(kv)
