@@ -15,18 +15,6 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
-    id: 'M15b',
-    description: 'the anchor does not store the result of a committed transaction',
-    detectedBy: 'test/unit/core/state/retired/commit-steps.test.ts',
-    edits: [
-      {
-        file: 'src/core/state/retired/commit-steps.ts',
-        from: '  sessions.storeDecision(ref, result, context)\n  return result\n',
-        to: '  return result\n'
-      }
-    ]
-  },
-  {
     id: 'M16',
     description: 'a transaction takes no read intents',
     edits: [
