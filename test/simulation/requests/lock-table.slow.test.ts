@@ -1,4 +1,4 @@
-import { assert, describe, expect, test, vi } from 'vitest'
+import { assert, describe, expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
 import { isYes, RESULT } from '../../../src/base/protocol/commands/result.ts'
@@ -23,6 +23,8 @@ import { logsOn } from '../logs/fixture.ts'
 // Goal: requests that meet in a log take turns by age, and contention costs little extra work.
 
 const [A, B] = [0, 1].map((partition) => utf8(keyIn(partition, 'k'))) as [Uint8Array, Uint8Array]
+/** No node has this partition, so only the test can end its transactions. */
+const LOST_ANCHOR = PARTITIONS + 1
 const putOf = (key: Uint8Array) => ({ type: 'put', key, value: key }) as const
 const writing = (key: Uint8Array): Work => ({ checks: [], writes: [putOf(key)] })
 const reading = (key: Uint8Array): Work => ({
@@ -38,7 +40,7 @@ const partOf = (key: Uint8Array, work: Work) => ({
 const upTo = (length: number): number[] => Array.from({ length }, (_, i) => i)
 
 /** The leader of a log with all partitions. The test plays its clients and the coordinators. */
-function startLeader() {
+function startLeader(anchor = PARTITIONS) {
   const cluster = startCluster('lock table', 1, 0, { replicas: 1, partitions: PARTITIONS, logs: 1 })
   const server = cluster.nodes[0]?.server
   assert(server !== undefined)
@@ -59,10 +61,6 @@ function startLeader() {
   const group = groupOf(A, PARTITIONS)
   return {
     log: server.nodeReplicas.get(group)?.log,
-    /** No intent gets a decision from then on, unless the test sends it. */
-    loseAnchor(): void {
-      vi.spyOn(server.transactions.resolver, 'push').mockReturnValue()
-    },
     /** Returns the answers since the last call. */
     settle(ms = 20): readonly string[] {
       cluster.run(ms)
@@ -72,7 +70,7 @@ function startLeader() {
     commit: (...parts: ReturnType<typeof partOf>[]) =>
       send('commit', parts[0]?.group ?? 0, { type: 'transact', parts, hasOneResult: true }),
     prepare: (chain: number, work: Work) =>
-      send(`chain ${chain}`, group, prepareRound(group, work, PARTITIONS, CHAIN + chain)),
+      send(`chain ${chain}`, group, prepareRound(group, work, anchor, CHAIN + chain)),
     abort(chain: number): void {
       const parts = [{ group, seq: CHAIN + chain, committed: false }]
       send('', group, { type: 'resolve-round', stamp: 0, parts })
@@ -141,8 +139,7 @@ test('a write keeps new readers out once one has overtaken it', () => {
 })
 
 test('an overtaken write stops keeping rounds out if the anchor is lost', () => {
-  const { prepare, abort, commit, settle, loseAnchor } = startLeader()
-  loseAnchor()
+  const { prepare, abort, commit, settle } = startLeader(LOST_ANCHOR)
   prepare(1, reading(A))
   settle()
   commit(partOf(B, writing(B)), partOf(A, writing(A)))
@@ -179,12 +176,11 @@ describe('a pessimistic lock', () => {
   })
 
   test('keeps no writer out while it waits for an intent whose anchor is lost', () => {
-    const { prepare, abort, lock, put, settle, loseAnchor } = startLeader()
+    const { prepare, abort, lock, put, settle } = startLeader(LOST_ANCHOR)
     const poll = (ms: number): readonly string[] => {
       lock({ spans: [spanOfPrefix(utf8('k'))] })
       return settle(ms)
     }
-    loseAnchor()
     prepare(1, writing(A))
     expect(poll(20)).toEqual(['chain 1'])
     put(B)
