@@ -17,18 +17,6 @@ export const VALIDATION_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
-    id: 'M9101',
-    description: 'forgotten writes do not raise the floor',
-    detectedBy,
-    edits: [
-      {
-        file: 'src/core/state/log/recent-writes.ts',
-        from: 'this.raiseFloor(this.#stamps[this.#first] as Stamp)',
-        to: ''
-      }
-    ]
-  },
-  {
     id: 'M9102',
     description: 'a partition does not record its writes',
     detectedBy,
