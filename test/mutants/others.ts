@@ -164,16 +164,16 @@ export const OTHER_MUTANTS: readonly Mutant[] = [
     detectedBy: 'test/simulation/requests/count-and-clear.slow.test.ts'
   },
   {
-    id: 'M8863',
-    description: 'a clear forgets the keys that a batch has skipped',
+    id: 'M8803',
+    description: 'a leader proposes a batch that its anchor should refuse',
     edits: [
       {
-        file: 'src/client/operations/scans/delete-range.ts',
-        from: 'this.#skipped.pop() ?? ',
+        file: 'src/core/replication/writes/batched-writes.ts',
+        from: ' ?? state.rejectionOfBatch(command, log.clock.peek())',
         to: ''
       }
     ],
-    detectedBy: 'test/simulation/access/clear.test.ts'
+    detectedBy: 'test/simulation/requests/write-batches.slow.test.ts'
   },
   {
     id: 'M8801',

@@ -23,6 +23,8 @@ const IN_DOUBT = unknownOutcome(CANCELLED.message)
 const NO_REPLY = unknownOutcome('no reply arrived in time')
 const TOO_LATE = withAdvice('unavailable', 'the write was not accepted in time')
 
+type Context = Omit<BaseContext, 'random'>
+
 export interface SingleWrite {
   readonly operation: DataOperation
   /** A batch has the options of its first write; see `batchNameOf`. */
@@ -53,12 +55,12 @@ interface Batch {
 
 /** Sends the single writes of one turn to each log in one command; see `WriteBatch`. */
 export class WriteBatches {
-  readonly #context: BaseContext
+  readonly #context: Context
   readonly #map: () => ClusterMap | undefined
   #runs: (readonly Member[])[] = []
 
   /** Without a map, each write is sent by itself. */
-  constructor(context: BaseContext, map: () => ClusterMap | undefined) {
+  constructor(context: Context, map: () => ClusterMap | undefined) {
     this.#context = context
     this.#map = map
   }

@@ -1,22 +1,19 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
-import { type Coroutine, spawn, suspend, Task } from '../../../base/platform/coroutine.ts'
-import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
-import { WRITE_BATCHES_SINCE } from '../../../base/protocol/commands/write-batch.ts'
+import { type Coroutine, spawn, suspend } from '../../../base/platform/coroutine.ts'
 import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import { BATCH_WRITES_MAX, LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import type { KeySpan, ScanEntry } from '../../../base/protocol/reads/scan.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
-import type { CallOf, ObservedGroup } from '../../routing/calls/types.ts'
+import type { ObservedGroup, OnOutcome } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
-import { CANCELLED, request } from '../requests.ts'
+import { CANCELLED } from '../requests.ts'
+import { WriteBatches } from '../write-batches.ts'
 import { type ScanBatch, type ScanContext, ScanStream, type StreamOptions } from './scan.ts'
 
-const REQUESTS_IN_FLIGHT_MAX = 64
-/** They may all enter one log entry, for which other writes then wait. */
-const KEYS_IN_FLIGHT_MAX = 1_024
-/** A batch ends with the key that reaches this, and so remains a small command. */
-const BATCH_KEY_BYTES = LARGE_WRITE_BYTES / 2
+/** The keys that are deleted at once. They may all enter one log entry, which delays others. */
+const STEP_KEYS = { min: 64, max: 1_024 }
+/** The next step is larger if this one has taken less than this share of its timeout. */
+const PROMPT_SHARE = 1 / 8
 
 const RETRY_ADVICE = 'Repeat the call to delete the remaining keys.'
 
@@ -27,12 +24,6 @@ export type DeleteRangeOutcome = {
 } & ({ readonly ok: true } | { readonly ok: false; readonly failure: Failure })
 
 type Context = ScanContext & Pick<CallContext, 'call'>
-
-/** The keys that one request deletes. */
-interface Part {
-  readonly group: GroupId
-  readonly keys: readonly Uint8Array[]
-}
 
 interface DeleteOptions extends StreamOptions {
   readonly keeps?: ((entry: ScanEntry) => boolean) | undefined
@@ -58,142 +49,81 @@ export function deleteRange(
   return () => deletion.cancel()
 }
 
-/** A batch costs the nodes least if all its keys are in one partition. */
-function* partsOf(
-  entries: readonly ScanEntry[],
-  map: ClusterMap | undefined
-): Generator<Part, undefined> {
-  const keysMax = map && map.clusterVersion >= WRITE_BATCHES_SINCE ? BATCH_WRITES_MAX : 1
-  const partitions = map?.settings.partitions ?? 1
-  for (const [group, own] of Map.groupBy(entries, ({ key }) => groupOf(key, partitions))) {
-    let keys: Uint8Array[] = []
-    let bytes = 0
-    for (const [i, { key }] of own.entries()) {
-      bytes += key.length
-      if (keys.push(key) < keysMax && bytes < BATCH_KEY_BYTES && i < own.length - 1) continue
-      yield { group, keys }
-      keys = []
-      bytes = 0
-    }
-  }
-}
-
-function callOf({ group, keys }: Part): CallOf<'mutate' | 'write-batch'> {
-  const writes = keys.map((key) => ({ group, operation: { type: 'delete', key } as const }))
-  const [first, second] = writes
-  if (first && !second) return { kind: 'mutate', operation: first.operation }
-  return { kind: 'write-batch', group, operation: { type: 'write-batch', writes } }
-}
-
 class Deletion {
   readonly #context: Context
   readonly #options: DeleteOptions & { readonly deadline: number }
+  readonly #batches: WriteBatches
   readonly #applied = new Map<GroupId, number>()
-  readonly #requests = new Set<Task>()
-  /** Keys that a batch has skipped. Alone, each gets its exact wait or error. */
-  readonly #skipped: Part[] = []
-  #keysInFlight = 0
+  #stepKeys = STEP_KEYS.min
   #deleted = 0
   #isInDoubt = false
   /** The first failure. After it, no further delete is sent. */
   #failure: Failure | undefined
-  #endRead: (batch: ScanBatch) => void = () => {}
-  #onRequestEnd = (): void => {}
+  /** They end the current wait. Deletes that have been sent may still be applied. */
+  #cancels: readonly Cancel[] = []
 
   constructor(context: Context, options: DeleteOptions & { readonly deadline: number }) {
     this.#context = context
     this.#options = options
+    this.#batches = new WriteBatches(context, () => context.map)
   }
 
   *run(stream: ScanStream): Coroutine<DeleteRangeOutcome> {
     while (this.#failure === undefined) {
       const batch = yield* suspend<ScanBatch>((done) => {
-        this.#endRead = done
+        this.#cancels = [() => done({ ok: false, failure: CANCELLED })]
         stream.next(done)
       })
-      if (!batch.ok) this.#fail(batch.failure)
+      if (!batch.ok) this.#failure ??= batch.failure
       else if (batch.entries.length === 0) break
-      else {
-        const doomed = batch.entries.filter((entry) => !this.#options.keeps?.(entry))
-        yield* this.#sendAll(partsOf(doomed, this.#context.map))
-      }
+      else yield* this.#deleteAll(batch.entries.filter((entry) => !this.#options.keeps?.(entry)))
     }
     stream.stop()
-    for (;;) {
-      yield* this.#sendAll([].values())
-      if (this.#requests.size === 0) break
-      yield* this.#untilRequestEnds()
-    }
     const groups = [...this.#applied].map(([group, applied]) => ({ group, applied }))
     const progress = { deleted: this.#deleted, groups }
     if (this.#failure === undefined) return { ok: true, ...progress }
     return { ok: false, failure: this.#describe(this.#failure), ...progress }
   }
 
-  /** Cancels the deletes in flight; they may still be applied. */
   cancel(): void {
-    this.#fail(CANCELLED)
-    for (const task of this.#requests) task.interrupt()
+    this.#failure ??= CANCELLED
+    for (const cancel of this.#cancels) cancel()
   }
 
-  /** Sends all parts, and the keys that their batches skip meanwhile. */
-  *#sendAll(parts: Iterator<Part, undefined>): Coroutine {
-    while (this.#failure === undefined) {
-      if (this.#requests.size >= REQUESTS_IN_FLIGHT_MAX || this.#keysInFlight >= KEYS_IN_FLIGHT_MAX)
-        yield* this.#untilRequestEnds()
-      else {
-        const part = this.#skipped.pop() ?? parts.next().value
-        if (part === undefined) return
-        this.#start(part)
-      }
-    }
-  }
-
-  #start(part: Part): void {
-    const task: Task = new Task(this.#delete(part), () => {
-      this.#requests.delete(task)
-      this.#keysInFlight -= part.keys.length
-      this.#onRequestEnd()
-    })
-    this.#requests.add(task)
-    this.#keysInFlight += part.keys.length
-    task.start()
-  }
-
-  #untilRequestEnds(): Coroutine {
-    return suspend((done) => {
-      this.#onRequestEnd = done
-    })
-  }
-
-  *#delete(part: Part): Coroutine {
+  *#deleteAll(entries: readonly ScanEntry[]): Coroutine {
+    const { clock, map } = this.#context
     const { deadline, timeoutMs: requestMs } = this.#options
-    const timeoutMs = Math.min(requestMs, deadline - this.#context.clock.monotonic())
-    if (timeoutMs <= 0)
-      return this.#fail(
-        failure('timeout', `the timeout of ${Math.round(requestMs)} ms has passed.`)
+    // A batch costs the nodes least if all its keys are in one partition.
+    const byGroup = Map.groupBy(entries, ({ key }) => groupOf(key, map?.settings.partitions ?? 1))
+    for (const rest = [...byGroup.values()].flat(); rest.length > 0 && !this.#failure;) {
+      const startedAt = clock.monotonic()
+      const timeoutMs = Math.min(requestMs, deadline - startedAt)
+      if (timeoutMs > 0) yield* this.#delete(rest.splice(-this.#stepKeys), timeoutMs)
+      else
+        this.#failure = failure('timeout', `the timeout of ${Math.round(requestMs)} ms has passed.`)
+      const isPrompt = clock.monotonic() - startedAt < PROMPT_SHARE * requestMs
+      this.#stepKeys = isPrompt ? Math.min(STEP_KEYS.max, 2 * this.#stepKeys) : STEP_KEYS.min
+    }
+  }
+
+  /** Returns when every delete has its outcome, so that `#describe` denies none that was applied. */
+  #delete(entries: readonly ScanEntry[], timeoutMs: number): Coroutine {
+    const options = { ...this.#options, timeoutMs, queues: true, isNeeded: () => !this.#failure }
+    let unanswered = entries.length
+    return suspend((resume) => {
+      const done: OnOutcome<'mutate'> = (outcome) => {
+        if (outcome.ok) this.observe([outcome])
+        else this.#failure ??= outcome.failure
+        if (outcome.ok && outcome.result.type === 'deleted') this.#deleted++
+        this.#isInDoubt ||= !outcome.ok && outcome.failure.outcome === 'unknown'
+        if (--unanswered === 0) resume()
+      }
+      this.#cancels = entries.flatMap(({ key }) =>
+        this.#batches.send([{ operation: { type: 'delete', key }, options, done }])
       )
-    const isNeeded = (): boolean => this.#failure === undefined
-    const options = { ...this.#options, timeoutMs, queues: true, isNeeded }
-    const outcome = yield* request<'mutate' | 'write-batch'>(this.#context, callOf(part), options)
-    if (!outcome.ok) {
-      this.#isInDoubt ||= outcome.failure.outcome === 'unknown'
-      return this.#fail(outcome.failure)
-    }
-    this.observe([outcome])
-    for (const [i, key] of part.keys.entries()) {
-      const own = outcome.kind === 'mutate' ? outcome : outcome.outcomes[i]
-      if (own === undefined) this.#skipped.push({ group: part.group, keys: [key] })
-      else if (own.result.type === 'deleted') this.#deleted++
-    }
+    })
   }
 
-  #fail(failed: Failure): void {
-    this.#failure ??= failed
-    this.#endRead({ ok: false, failure: failed })
-  }
-
-  /** Call it only when every delete has its outcome, or it could deny one that was applied. */
   #describe(failed: Failure): Failure {
     const { code, message, outcome } = failed
     if (this.#deleted > 0 || this.#isInDoubt || outcome !== 'not_applied') {

@@ -2,10 +2,10 @@ import type { Cancel } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import type { TransactionRef } from '../../../base/protocol/commit/transaction.ts'
-import { type Failure, failure, type OrFailure } from '../../../base/protocol/errors.ts'
+import { failure, type OrFailure } from '../../../base/protocol/errors.ts'
 import { TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
 import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
-import type { ObservedGroup, RequestOptions } from '../../routing/calls/types.ts'
+import type { AbortCause, ObservedGroup, RequestOptions } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import { checkSnapshot } from './read-checks.ts'
 import { type ReadQuery, readAll } from './read-keys.ts'
@@ -83,56 +83,41 @@ function* readAndValidate(loop: TransactionRetries, keys: readonly Uint8Array[])
     const message = `the read has ${keys.length} keys; the maximum is ${TRANSACTION_OPERATIONS_MAX}`
     return { ok: false, failure: failure('too_large', message) }
   }
-  const first = yield* readStrongly(loop, keys)
+  const first = yield* readAll(loop, { keys, consistency: 'strong' })
   return first.ok ? yield* validateReads(loop, first.reads) : first
 }
 
-/** Turns strong reads into a snapshot, for which it may have to repeat them. */
+/**
+ * Turns strong reads into a snapshot, for which it may have to repeat them, in the end under locks.
+ * If their check fails even then, a transaction validates them. That is the last resort, because
+ * other transactions' pending writes often block it.
+ */
 export function* validateReads(loop: TransactionRetries, first: ReadSet): Validation {
-  // No back-off: it would only give the keys more time to change.
+  let isLocked = false
   for (let reads = first, attempts = 1; ; attempts++) {
     const checked = yield* checkSnapshot(loop, { keys: reads, scanned: [] })
     if (!checked.ok) return checked
-    if (checked.verdict === 'current') return asValid(reads)
+    if (checked.verdict === 'current') return { ok: true, reads, groups: groupsOf(reads) }
+    let why: AbortCause = 'moved'
+    if (isLocked) {
+      probe('operations: a transaction validates a snapshot')
+      const outcome = yield* loop.transact({ checks: revisionChecks(reads.values()), writes: [] })
+      if (!outcome.ok) return outcome
+      const { decision, groups, id } = outcome
+      if (decision.type === 'committed')
+        return { ok: true, reads, groups: groupsOf(reads, groups), id }
+      why = decision.why
+    }
     const keys = Array.from(reads.values(), ({ key }) => key)
-    const isCostly = keys.length > OPTIMISTIC_KEYS_MAX || loop.isLate
-    if (isCostly || attempts >= ATTEMPTS_MAX) return yield* readUnderLocks(loop, keys)
-    const next = yield* readStrongly(loop, keys)
+    isLocked ||= keys.length > OPTIMISTIC_KEYS_MAX || loop.isLate || attempts >= ATTEMPTS_MAX
+    // Without locks, a back-off would only give the keys more time to change.
+    const failed = isLocked ? yield* loop.retry(why, sharedModes(keys), true) : undefined
+    if (failed !== undefined) return { ok: false, failure: failed }
+    const next = yield* readAll(loop, { keys, consistency: 'strong' })
     if (!next.ok) return next
     reads = next.reads
   }
 }
-
-/**
- * Waits until nobody else writes the keys, and reads them. If their check fails nevertheless, a
- * transaction validates them. That is the last resort, because other transactions' pending writes
- * often block it.
- */
-function* readUnderLocks(loop: TransactionRetries, keys: readonly Uint8Array[]): Validation {
-  const modes = sharedModes(keys)
-  let failed = yield* loop.retry('moved', modes, true)
-  while (failed === undefined) {
-    const all = yield* readStrongly(loop, keys)
-    if (!all.ok) return all
-    const { reads } = all
-    const checked = yield* checkSnapshot(loop, { keys: reads, scanned: [] })
-    if (!checked.ok) return checked
-    if (checked.verdict === 'current') return asValid(reads)
-    probe('operations: a transaction validates a snapshot')
-    const outcome = yield* loop.transact({ checks: revisionChecks(reads.values()), writes: [] })
-    if (!outcome.ok) return { ok: false, failure: asReadFailure(outcome.failure) }
-    const { decision, groups, id } = outcome
-    if (decision.type === 'committed')
-      return { ok: true, reads, groups: groupsOf(reads, groups), id }
-    failed = yield* loop.retry(decision.why, modes)
-  }
-  return { ok: false, failure: failed }
-}
-
-const readStrongly = (loop: TransactionRetries, keys: readonly Uint8Array[]) =>
-  readAll(loop, { keys, consistency: 'strong' })
-
-const asValid = (reads: ReadSet) => ({ ok: true, reads, groups: groupsOf(reads) }) as const
 
 /** The highest applied index of each group, sorted by group. */
 export function groupsOf(
@@ -144,9 +129,4 @@ export function groupsOf(
     highest.set(group, Math.max(applied, highest.get(group) ?? 0))
   }
   return [...highest].sort(([a], [b]) => a - b).map(([group, applied]) => ({ group, applied }))
-}
-
-/** Turns an unknown outcome into a `timeout`, since a read cannot have changed anything. */
-export function asReadFailure(failed: Failure): Failure {
-  return failed.outcome === 'unknown' ? failure('timeout', failed.message) : failed
 }

@@ -29,6 +29,7 @@ export type LogPart = OrFailure<{
 }>
 
 interface Batch {
+  readonly log: LogId
   readonly group: GroupId
   readonly keys: Uint8Array[]
   readonly scans: LogScan[]
@@ -47,7 +48,7 @@ const NONE: readonly never[] = []
 /** Sends the keys and scans that a transaction asks of a log in one turn as one request. */
 export class LogReads {
   readonly #reader: Reader
-  readonly #open = new Map<LogId, Batch>()
+  readonly #unsent: Batch[] = []
 
   constructor(reader: Reader) {
     this.#reader = reader
@@ -57,7 +58,7 @@ export class LogReads {
   *read(log: LogId, group: GroupId, query: Partial<LogRead>): Coroutine<LogPart> {
     const { keys = NONE, scans = NONE } = query
     const keyBytes = totalBytes(keys)
-    let batch = this.#open.get(log)
+    let batch = this.#unsent.findLast((one) => one.log === log)
     const fits =
       batch !== undefined &&
       batch.keys.length + keys.length <= TRANSACTION_OPERATIONS_MAX &&
@@ -84,15 +85,16 @@ export class LogReads {
   }
 
   #begin(log: LogId, group: GroupId): Batch {
-    const batch: Batch = { group, keys: [], scans: [], keyBytes: 0, callers: [] }
-    this.#open.set(log, batch)
-    this.#reader.context.timers.soon(() => {
-      this.#open.delete(log)
-      spawn(this.send(group, batch), (outcome) => {
+    const batch: Batch = { log, group, keys: [], scans: [], keyBytes: 0, callers: [] }
+    if (this.#unsent.push(batch) === 1) this.#reader.context.timers.soon(() => this.#flush())
+    return batch
+  }
+
+  #flush(): void {
+    for (const batch of this.#unsent.splice(0))
+      spawn(this.send(batch.group, batch), (outcome) => {
         for (const done of batch.callers) done(outcome)
       })
-    })
-    return batch
   }
 }
 
