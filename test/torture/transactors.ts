@@ -30,7 +30,8 @@ export interface Client {
   readonly KeyMeshError: typeof KeyMeshError
 }
 
-export type Transactor = ClientTransactor | HttpTransactor
+export type CallbackTransactor = Pick<ClientTransactor, keyof ClientTransactor>
+export type Transactor = CallbackTransactor | HttpTransactor
 
 const TIMEOUT_MS = 5_000
 const OPTIONS = { timeout: TIMEOUT_MS }

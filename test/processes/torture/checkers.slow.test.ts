@@ -4,8 +4,7 @@ import type { HttpResponse } from '../../../cluster/http-connection.ts'
 import { seededRandom } from '../../../src/base/platform/random.ts'
 import type { Caller, KeyRequest, KeyResult } from '../../torture/callers.ts'
 import {
-  type Client,
-  ClientTransactor,
+  type CallbackTransactor,
   HttpTransactor,
   type Request,
   type TransactionResult
@@ -140,27 +139,27 @@ class Store implements Caller {
 type ScanCheck = 'range' | 'existing keys'
 
 /** Runs callbacks optimistically. `meanwhile` runs between the first attempt and its commit. */
-class Callbacks extends ClientTransactor {
+class Callbacks implements CallbackTransactor {
+  readonly type = 'client'
   readonly #store: Store
   readonly #scanCheck: ScanCheck
   readonly #meanwhile: () => Promise<unknown>
 
   constructor(store: Store, scanCheck: ScanCheck, meanwhile: () => Promise<unknown>) {
-    super({} as Client)
     this.#store = store
     this.#scanCheck = scanCheck
     this.#meanwhile = meanwhile
   }
 
-  override run(request: Request): Promise<TransactionResult> {
+  run(request: Request): Promise<TransactionResult> {
     return this.#store.transactor.run(request)
   }
 
-  override snapshot(keys: readonly string[]): Promise<TransactionResult> {
+  snapshot(keys: readonly string[]): Promise<TransactionResult> {
     return this.#store.transactor.snapshot(keys)
   }
 
-  override async transaction(
+  async transaction(
     body: (tx: Tx<string>) => Promise<void>,
     meanwhile = this.#meanwhile
   ): Promise<TransactionResult> {

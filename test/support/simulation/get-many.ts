@@ -1,7 +1,6 @@
 import { list } from '../../../src/base/protocol/encoding/layout.ts'
-import type { Reply } from '../../../src/base/protocol/links/request.ts'
 import { ENCODED_READ, KEYS } from '../../../src/base/protocol/reads/get-many.ts'
-import type { GroupRoute } from '../../../src/client/routing/calls/call.ts'
+import type { Answer } from '../../../src/client/routing/calls/call.ts'
 import { CALLS } from '../../../src/client/routing/calls/call-kinds.ts'
 import type { CallOperation } from '../../../src/client/routing/calls/types.ts'
 
@@ -15,7 +14,7 @@ Object.assign(CALLS, {
     request: 'get-many',
     target: ({ keys }: GetMany) => keys[0],
     encode: ({ keys }: GetMany) => KEYS.encode(keys),
-    decode: ({ applied, body }: Reply, { group }: GroupRoute) => {
+    decode: ({ reply: { applied, body }, route: { group } }: Answer<'log-read'>) => {
       const reads = list(Number.MAX_SAFE_INTEGER, ENCODED_READ).decode(body)
       return { ok: true, kind: 'get-many', group, applied, reads }
     }

@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/base/platform/random.ts'
 import { type BankRead, checkBank, type Transfer } from '../../support/checkers/bank/bank.ts'
 import type { Caller } from '../callers.ts'
-import type { ClientTransactor, Request, TransactionResult } from '../transactors.ts'
+import type { CallbackTransactor, Request, TransactionResult } from '../transactors.ts'
 import { snapshotOnce, snapshotUntilOk } from './snapshots.ts'
 import type { StatusTracker, TransactionStatus } from './status-tracker.ts'
 
@@ -102,7 +102,7 @@ export class Accounts {
     return this.#record(move, called, await caller.transactor.run({ if: checks, ops, else: [] }))
   }
 
-  async #runInteractive(transactor: ClientTransactor, move: Move): Promise<string> {
+  async #runInteractive(transactor: CallbackTransactor, move: Move): Promise<string> {
     const called = performance.now()
     const result = await transactor.transaction(async (tx) => {
       for (const [key, by] of changesOf(move)) {

@@ -3,7 +3,7 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { checkListAppend } from '../../support/checkers/list-append/list-append.ts'
 import type { Step, Transaction } from '../../support/checkers/list-append/transactions.ts'
 import { type Caller, sendOnce, sendUntilOk } from '../callers.ts'
-import type { ClientTransactor, Request, TransactionResult } from '../transactors.ts'
+import type { CallbackTransactor, Request, TransactionResult } from '../transactors.ts'
 import type { StatusTracker, TransactionStatus } from './status-tracker.ts'
 
 /** Few lists are active at a time, so that transactions conflict. */
@@ -163,7 +163,7 @@ export class Lists {
   /** Uses an interactive transaction, whose callback may run several times. */
   async #runInteractive(
     caller: Caller,
-    transactor: ClientTransactor,
+    transactor: CallbackTransactor,
     lists: readonly string[]
   ): Promise<string> {
     const called = performance.now()

@@ -2,7 +2,7 @@ import type { Random } from '../../../src/base/platform/random.ts'
 import { checkCounter, type Increment } from '../../support/checkers/counter.ts'
 import type { Outcome } from '../../support/checkers/register/linearizable.ts'
 import type { Caller } from '../callers.ts'
-import type { ClientTransactor, TransactionResult } from '../transactors.ts'
+import type { CallbackTransactor, TransactionResult } from '../transactors.ts'
 import { snapshotOnce, snapshotUntilOk } from './snapshots.ts'
 import type { StatusTracker, TransactionStatus } from './status-tracker.ts'
 
@@ -73,7 +73,11 @@ export class MirroredCounter {
     return ''
   }
 
-  async #runInteractive(caller: Caller, transactor: ClientTransactor, by: number): Promise<string> {
+  async #runInteractive(
+    caller: Caller,
+    transactor: CallbackTransactor,
+    by: number
+  ): Promise<string> {
     let values: readonly (string | undefined)[] = []
     const result = await transactor.transaction(async (tx) => {
       for (const key of this.#keys) tx.increment(key, by)
