@@ -1,7 +1,7 @@
 import { assert, describe, expect, test } from 'vitest'
 import { WaitGroup } from '../../../src/base/platform/wait-group.ts'
 import { utf8, utf8Text } from '../../../src/base/protocol/bytes.ts'
-import { encodeCommand } from '../../../src/base/protocol/commands/command.ts'
+import { type Command, encodeCommand } from '../../../src/base/protocol/commands/command.ts'
 import { RESULT, type Result } from '../../../src/base/protocol/commands/result.ts'
 import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import { LARGE_WRITE_BYTES } from '../../../src/base/protocol/limits.ts'
@@ -261,8 +261,8 @@ describe('a recovery would apply every batch in a log, so no command enters the 
     const leader = fixture.leaderOf('n')
     const writes = [{ group: groupOf(utf8('n'), PARTITIONS), operation: add('n') }]
     const codes: string[] = []
-    const send = (session: string, knownApplied = 1): void => {
-      const id = { session: session.repeat(32), seq: 1, ackedUpTo: 0, knownApplied }
+    const send = (session: string, header: Partial<Command> = {}): void => {
+      const id = { session: session.repeat(32), seq: 1, ackedUpTo: 0, knownApplied: 1, ...header }
       const bytes = encodeCommand({ ...id, operation: { type: 'write-batch', writes } })
       const respond = ({ code }: { code: string }) => void codes.push(code || 'ok')
       fixture.replicaOf(leader, 'n')?.mutate(bytes, { respond, isExpired: () => false })
@@ -278,11 +278,26 @@ describe('a recovery would apply every batch in a log, so no command enters the 
       send(session)
       cluster.run(50)
     }
-    send('d', 1_000_000)
+    send('d', { knownApplied: 1_000_000 })
     cluster.run(50)
     expect(codes.slice(-2)).toEqual(['overloaded', 'session_expired'])
     expect(logged()).toBe(codes.filter((code) => code === 'ok').length)
   })
+
+  test.each(['sessionResultsMax', 'sessionKeysMax', 'resultsMax'])(
+    'for a batch beyond %s, unless the batch acknowledges enough results',
+    (limit) => {
+      const { cluster, codes, send, logged } = openLeader({ stateLimits: { [limit]: 4 } })
+      for (let seq = 1; seq <= 5; seq++) {
+        send('a', { seq })
+        cluster.run(50)
+      }
+      send('a', { seq: 6, ackedUpTo: 5 })
+      cluster.run(50)
+      expect(codes.slice(-2)).toEqual(['overloaded', 'ok'])
+      expect(logged()).toBe(codes.filter((code) => code === 'ok').length)
+    }
+  )
 
   test('for the second copy of a batch that is not applied yet', () => {
     const { cluster, codes, send, logged } = openLeader()

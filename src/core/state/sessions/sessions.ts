@@ -228,7 +228,8 @@ export class Sessions {
     const { seq, ackedUpTo } = command
     if (seq <= ackedUpTo) return 'stale_request'
     if (this.#hasExpired(command, session, context.index)) return 'session_expired'
-    if (session !== undefined && !this.#canStoreResult(session, ackedUpTo, context, countsReplies))
+    const makeSpace = () => this.#evictForSpace(context, session)
+    if (session !== undefined && !this.#canStoreResult(session, command, countsReplies, makeSpace))
       return 'overloaded'
     const admitted = session ?? this.#open(command.session, context)
     if (typeof admitted === 'string') return admitted
@@ -240,18 +241,19 @@ export class Sessions {
   /** Why a batch of writes without a stored result must not enter the log after `index`. */
   rejectionOfBatch(command: Command, index: number, time: number): Rejection | undefined {
     const session = this.#sessions.get(command.session)
+    if (command.seq <= command.ackedUpTo) return 'stale_request'
     if (this.#hasExpired(command, session, index + 1)) return 'session_expired'
-    if (session !== undefined && this.#isFull(session)) return 'overloaded'
-    const hasSpace = !this.#lacksSpace(session) || !this.#evictable(time, session).next().done
-    return hasSpace ? undefined : 'overloaded'
+    const hasSpace = () => !this.#lacksSpace(session) || !this.#evictable(time, session).next().done
+    const fits = session ? this.#canStoreResult(session, command, false, hasSpace) : hasSpace()
+    return fits ? undefined : 'overloaded'
   }
 
   /** Like `admit`, after the leader's `rejectionOfBatch`. Batches in flight may exceed a limit. */
   admitBatch({ session: id, ackedUpTo }: Command, context: CommandPosition): Session {
     const known = this.#sessions.get(id)
     const session = known ?? newSession(id, this.#minKnownAppliedAt(context.index), context)
-    this.#evictForSpace(context, known)
     this.#acknowledge(session, ackedUpTo)
+    this.#evictForSpace(context, known)
     this.touch(session, context)
     return session
   }
@@ -435,11 +437,12 @@ export class Sessions {
     this.#unwritten.set(session.id, undefined)
   }
 
+  /** The results that the command acknowledges do not count, or a full session would stay full. */
   #canStoreResult(
     session: Session,
-    ackedUpTo: number,
-    context: CommandPosition,
-    countsReplies: boolean
+    { ackedUpTo }: Pick<Command, 'ackedUpTo'>,
+    countsReplies: boolean,
+    findSpace: () => boolean
   ): boolean {
     if (!this.#isFull(session) && !this.#lacksSpace(session)) return true
     const { sessionResultsMax, sessionKeysMax } = this.#limits
@@ -450,7 +453,7 @@ export class Sessions {
       if (countsReplies || result.type !== 'evaluated') keys += keysIn(result)
     }
     if (results >= sessionResultsMax || keys >= sessionKeysMax) return false
-    return results < session.results.size || this.#evictForSpace(context, session)
+    return results < session.results.size || findSpace()
   }
 
   /** Marks the session as most recently used and dirty. Call this whenever a session changes. */
