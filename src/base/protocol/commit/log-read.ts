@@ -76,9 +76,9 @@ export type LogReply = ValueOf<typeof LOG_REPLY>
 export const LOG_REPLY = struct({
   /** Those of the log. `stamp` says nothing about others. */
   partitions: PARTITION_SET,
-  /** The keys show the log at this stamp, and the pages at this or a later one. */
+  /** The keys and pages show the log at this stamp or later. */
   stamp: varint,
-  /** Whether the pages show it at this stamp too, and no transaction is about to write to them. */
+  /** Whether all show it at this stamp, and no transaction is about to write to the pages. */
   isAtomic: boolean,
   /** For the first keys, as far as they fit. A key without a read needs a `get` of its own. */
   reads: list(TRANSACTION_OPERATIONS_MAX, maybe(ENCODED_READ)),

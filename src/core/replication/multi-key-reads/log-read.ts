@@ -21,12 +21,14 @@ import type { IntentResolver } from '../partition/intent-resolver.ts'
 import type { Replica, ReplicaLog } from '../replica.ts'
 import { ok, type Responder } from '../replies.ts'
 import { objectionOfApplied, writersIn } from '../writes/validation.ts'
-import { readAtOneIndex } from './get-many.ts'
+import { type KeyAtIndex, readAtOneIndex } from './get-many.ts'
 import { forEachThen, REPLY_BYTES_MAX } from './merged-scan.ts'
 import type { Scans } from './scans.ts'
 
 /** With intents of more transactions than this, the reads count as changed. */
 const STATUS_QUERIES_MAX = 64
+
+const isAhead = (read: KeyAtIndex | undefined): boolean => read?.isAhead === true
 
 export interface LogReadDeps {
   readonly scans: Scans
@@ -74,7 +76,7 @@ export class LogReader {
   #readKeysOnly(): void {
     const { stamp, partitionSet: partitions, release } = this.#log.states
     const reads = this.#readKeys()
-    const isAtomic = !release
+    const isAtomic = !release && !reads.some(isAhead)
     this.#respond({
       partitions,
       stamp,
@@ -86,7 +88,7 @@ export class LogReader {
     })
   }
 
-  #readKeys(): LogReply['reads'] {
+  #readKeys(): readonly (KeyAtIndex | undefined)[] {
     const log = this.#log
     if (log.isLeader) log.recentWrites()
     const isFollower = isAtFollower(this.#replica, this.#responder)
@@ -131,7 +133,8 @@ export class LogReader {
         this.#respond({
           partitions: partitionSet,
           stamp,
-          isAtomic: hasNoIntents && isUnchanged && !pages.includes(undefined),
+          isAtomic:
+            hasNoIntents && isUnchanged && !pages.includes(undefined) && !reads.some(isAhead),
           reads,
           pages,
           scanned: Array.from(scanned, ({ group, state }) => ({
