@@ -152,10 +152,13 @@ export class WriteBatches {
     }
     const writes = members.map(({ group, write }) => ({ group, operation: write.operation }))
     const isPatient = members.every(({ write }) => write.options.isPatient)
+    const onHeldProgress = (): void => {
+      for (const { write } of members) write.options.onHeldProgress?.()
+    }
     const sentAt = clock.monotonic()
     const cancel = call(
       { kind: 'write-batch', group: first.group, operation: { type: 'write-batch', writes } },
-      { ...options, timeoutMs, isPatient, outlivesCancel: true },
+      { ...options, timeoutMs, isPatient, onHeldProgress, outlivesCancel: true },
       (outcome: CallOutcome<'write-batch'>) => {
         for (const stop of stopTimers) stop()
         this.#onOutcome(members, outcome, sentAt)

@@ -242,6 +242,24 @@ describe('a cancelled write', () => {
   })
 })
 
+test('every write of a held batch hears of its progress', () => {
+  const { fixture, cluster } = open(3)
+  const context = routerContext(fixture.client)
+  const holdOnce: RequestRouter['call'] = (request, options, done) => {
+    expect(request.kind).toBe('write-batch')
+    options.onHeldProgress?.()
+    return context.call(request, options, done)
+  }
+  const batches = new WriteBatches({ ...context, call: holdOnce }, () => context.map)
+  const heard: string[] = []
+  for (const key of ['a', 'b']) {
+    const options = { ...OPTIONS, onHeldProgress: () => void heard.push(key) }
+    batches.send([{ operation: put(key), options, done: ({ ok }) => expect(ok).toBe(true) }])
+  }
+  cluster.run(100)
+  expect(heard).toEqual(['a', 'b'])
+})
+
 test('a batch applies once if its leader dies before it replies', () => {
   const { fixture, cluster, sender } = open(3)
   const leader = fixture.leaderOf('a')
