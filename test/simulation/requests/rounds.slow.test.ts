@@ -168,6 +168,28 @@ test('callers read what they have just committed without an extra request', asyn
   })
 })
 
+test('reads that include a committed intent are checked, even within one log', async () => {
+  await runProgram('again', SHAPE, async ({ clients: [kv] }) => {
+    const calls = recordCalls(kv)
+    const caller = async (n: number): Promise<void> => {
+      const keys = [0, 1].map((partition) => keyIn(partition, `${n}/`))
+      const pairs = [0, 1].map((partition) =>
+        [`${n}/`, 'absent'].map((name) => keyIn(partition, name))
+      )
+      for (const i of upTo(10)) {
+        await kv.batch(keys.map((put) => ({ put, value: i })))
+        for (const pair of pairs)
+          expect(await kv.getMany(pair, { consistency: 'strong' })).toEqual([i, undefined])
+      }
+    }
+    await Promise.all(upTo(20).map(caller))
+    // A key with an undecided intent takes a get, and is checked too.
+    const gets = calls.filter(({ kind }) => kind === 'get')
+    const checks = calls.flatMap((call) => (call.kind === 'log-read' ? call.checks : []))
+    expect(checks.filter(({ type }) => type === 'range').length).toBeGreaterThan(gets.length)
+  })
+})
+
 test('rounds stop waiting for callers that do other work first', async () => {
   await runProgram('apart', { ...SHAPE, nodes: 5 }, async (program) => {
     const order: Order = (kv, i) => inBatch(kv, i).then(() => kv.put(`log/${i}`, i))

@@ -72,9 +72,9 @@ class KeyReader {
     for (let keys = all; keys.length > 0;) {
       const part = yield* this.#loop.logs.read(log, group, { keys })
       if (!part.ok) return part.failure
-      const { partitions, stamp, reads } = part.reply
+      const { partitions, stamp, isAtomic, reads } = part.reply
       const own = reads.slice(part.firstKey, part.firstKey + keys.length)
-      const origin = { partitions, stamp, isExact: true }
+      const origin = { partitions, stamp, isExact: isAtomic }
       for (const [i, read] of own.entries()) {
         const key = keys[i] as Uint8Array
         if (read === undefined) this.alone.push({ key, origin: { ...origin, isExact: false } })
