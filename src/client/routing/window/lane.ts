@@ -12,6 +12,9 @@ const OLDEST_EVERY = 4
 const GENERATION_ROUNDS = 5
 /** If a call is still refused after this share of its timeout, no other starts before its retry. */
 const REFUSED_SHARE_MAX = 1 / 4
+/** Delays vary, so a call needs time for this many, though at most for this share of its timeout. */
+const DELAYS_NEEDED = 6
+const NEEDED_SHARE_MAX = 0.9
 /** The longest back-off of a call. */
 const PAUSE_MS = 500
 
@@ -108,10 +111,18 @@ export class Lane {
     }
     const oldest = this.#oldest
     if (oldest === undefined || !this.hasRoom) return undefined
-    const waitedMs = now - oldest.calledAt
-    const { hasFixedDeadline, timeoutMs } = oldest.limits
-    const hasTime = !hasFixedDeadline || timeoutMs - waitedMs >= reserveMsOf(oldest.limits)
-    if (hasTime && waitedMs < LONG_WAIT_MS) return oldest
-    return hasTime && ++this.#turns % OLDEST_EVERY === 0 ? oldest : this.#newest
+    const isNext = now - oldest.calledAt < LONG_WAIT_MS || ++this.#turns % OLDEST_EVERY === 0
+    if (isNext && this.#hasTime(oldest, now)) return oldest
+    return this.#newest && this.#hasTime(this.#newest, now) ? this.#newest : undefined
+  }
+
+  /** Otherwise the call stays until its time is up, which keeps a remote caller from repeating it. */
+  #hasTime({ limits, calledAt }: WaitingCall, now: number): boolean {
+    const neededMs = Math.min(
+      DELAYS_NEEDED * this.size.delayMs,
+      NEEDED_SHARE_MAX * limits.timeoutMs
+    )
+    const leftMs = limits.timeoutMs - (now - calledAt)
+    return !limits.hasFixedDeadline || leftMs >= Math.max(neededMs, reserveMsOf(limits))
   }
 }

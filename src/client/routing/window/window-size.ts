@@ -12,7 +12,7 @@ const SHRINKAGE = 0.75
 /** Replies are prompt if on average they take at most twice the shortest time, plus this. */
 const DELAY_MS_MAX = 100
 /** A request may spend this share of its spare time in queues. */
-const QUEUEING_SHARE = 1 / 3
+const QUEUEING_SHARE = 1 / 5
 const REFUSALS_PER_REPLY_MAX = 1 / 20
 const SHORTEST_LIFE_MS = 10_000
 
@@ -23,8 +23,9 @@ const SHORTEST_LIFE_MS = 10_000
  */
 export class WindowSize {
   value = SIZE.initial
-  /** The mean of the last round. It fades while no reply arrives. */
+  /** The means of the last round. They fade while no reply arrives. */
   replyMs = 0
+  delayMs = 0
   readonly #roundMsMin: number
   readonly #shortestMs = new Map<NodeId, Partial<Record<CallKind, number>>>()
   #keptAt = 0
@@ -63,6 +64,7 @@ export class WindowSize {
     const replyMs = replies === 0 ? this.replyMs / 2 : totalMs / replies
     if (now - startedAt < replyMs) return undefined
     this.replyMs = replyMs
+    this.delayMs = replies === 0 ? this.delayMs / 2 : delayMs / replies
     this.#round = newRound(now)
     const wasFull = used >= this.value
     // Behind a standing queue of this client's own making, no reply shows the shortest time.

@@ -34,6 +34,7 @@ export class Window {
   /** The held and the queued calls, by the earliest time at which they can expire. */
   readonly #waiting = new TimerQueue<WaitingCall>()
   #waitingBytes = 0
+  #running = 0
   #silentSince = 0
   #isRefused = false
   #stopSweep: Cancel | undefined
@@ -89,6 +90,7 @@ export class Window {
     if (call.state !== 'held') return
     call.state = 'queued'
     lane.enqueue(call)
+    if (lane.hasRoom) this.#startSoon()
     const patienceMs = lane.shedding.patienceMsOf(call, this.clock.monotonic())
     if (patienceMs !== undefined) this.#waiting.set(call, call.calledAt + patienceMs)
   }
@@ -103,6 +105,7 @@ export class Window {
       this.leave(call)
     }
     call.state = 'running'
+    this.#running++
     this.#laneOf(call).onStart(call)
     call.starter.start(timeoutMs)
   }
@@ -113,6 +116,7 @@ export class Window {
     const lane = this.#laneOf(call)
     call.state = 'ended'
     if (state === 'running') {
+      this.#running--
       lane.onEnd(call)
       if (lane.hasQueue) this.#startSoon()
     } else if (state === 'queued' || state === 'held') {
@@ -208,6 +212,8 @@ export class Window {
   /** Also ends the calls whose time would be up before the next sweep. */
   #sweep(now: number): void {
     this.#startQueued(now)
+    // A cluster that has answered all calls is not silent.
+    if (this.#running === 0 && this.sweptMs - this.#silentSince < OUTAGE_MS) this.onProgress()
     const take = () => this.#waiting.take(now + SWEEP_MS)
     for (let call = take(); call !== undefined; call = take()) {
       const shedding = call.state === 'queued' ? this.#laneOf(call).shedding : undefined

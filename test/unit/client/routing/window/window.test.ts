@@ -85,6 +85,11 @@ class Model {
     this.sim.runUntil(this.sim.now + ms)
   }
 
+  /** Delays the requests that arrive from now on. */
+  stall(ms: number): void {
+    this.#busyUntil.set(KEY_COST, (this.#busyUntil.get(KEY_COST) ?? 0) + ms)
+  }
+
   /** Returns how a further call ends, and when. */
   probe(work: Work = {}): { code: string; ms: number } {
     const startedAt = this.sim.now
@@ -132,6 +137,21 @@ test.each([2, 10])('%i times the load gets the peak rate, and no unknown outcome
   expect(model.running).toBe(0)
 })
 
+test('a pool of connections that waits for most of its timeout outlasts a stall of the node', () => {
+  const model = new Model(2_000)
+  let isOver = false
+  const limits = { ...within(1_000), isRemote: true }
+  const work: Work = { limits, done: () => void (isOver || model.call(work)) }
+  model.burst(1_300, work)
+  model.run(5_000)
+  model.stall(450)
+  model.run(3_000)
+  isOver = true
+  model.run(2_000)
+  expect(Object.keys(model.codes).sort()).toEqual(['ok', 'overloaded'])
+  expect(model.codes.ok).toBeGreaterThan(0.9 * 16_000)
+})
+
 test('a lasting overload refuses calls early, except those that are more patient or remote', () => {
   const model = new Model(2_000)
   const waits: Record<string, number[]> = { short: [], remote: [], long: [] }
@@ -150,7 +170,7 @@ test('a lasting overload refuses calls early, except those that are more patient
   model.run(5_000)
   expect(Math.max(...(waits.short ?? []))).toBeLessThanOrEqual(50)
   expect(waits.short).not.toEqual([])
-  expect([waits.remote, waits.long]).toEqual([[], []])
+  expect([waits.remote?.filter((ms) => ms < 950), waits.long]).toEqual([[], []])
   const refused = model.codes.overloaded
   model.burst(1_500, { limits: within(1_000) })
   model.run(1_000)
