@@ -155,5 +155,17 @@ export const VALIDATION_MUTANTS: readonly Mutant[] = [
         to: 'states.partitions.slice(0, 0).some(isChunked)'
       }
     ]
+  },
+  {
+    id: 'M9114',
+    description: 'the value of a committed intent counts as a read at the stamp of the log',
+    detectedBy: 'test/simulation/requests/rounds.slow.test.ts',
+    edits: [
+      {
+        file: 'src/core/replication/multi-key-reads/log-read.ts',
+        from: 'read?.isAhead === true',
+        to: 'read?.isAhead === true && read.applied < 0'
+      }
+    ]
   }
 ]
