@@ -193,5 +193,6 @@ export class LiveResult implements Subscriber, Draft {
     if (this.#window !== window || this.#backlog !== undefined) return
     this.#hasPassedEnd = hasPassedEnd
     this.onProgress()
+    feed.hurry()
   }
 }

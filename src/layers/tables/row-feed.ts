@@ -1,4 +1,5 @@
 import { indexOfFirst } from '../../base/platform/binary-search.ts'
+import type { Cancel } from '../../base/platform/clock.ts'
 import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
 import type { Stamp } from '../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
@@ -65,6 +66,8 @@ interface FollowedRange {
   readonly span: KeySpan
   readonly source: Watch | ChangeFeed
   readonly progress: Map<GroupId, Progress>
+  /** For each long poll in flight, the function that replaces it by a brief one. */
+  readonly longPolls: Set<Cancel>
   isStarted: boolean
   /** What remains of one batch of a change feed, until all ranges have reached its stamps. */
   held: readonly WatchedChange[]
@@ -174,6 +177,12 @@ export class RowFeed {
     return (progress) => !progress || progress.position >= (ends.get(progress.group) ?? 0)
   }
 
+  /** Call when a subscriber awaits a position. Writes of other keys do not end a long poll. */
+  hurry(): void {
+    for (const range of this.#ranges)
+      if (this.#isAwaited(range)) for (const hurry of [...range.longPolls]) hurry()
+  }
+
   get progress(): Progress[] {
     return this.#ranges.flatMap(({ progress }) => [...progress.values()])
   }
@@ -184,19 +193,39 @@ export class RowFeed {
       this.#readable.add(range)
       if (!this.#isDelivering) this.#distribute().catch((error) => this.#fail(error))
     }
+    const longPolls = new Set<Cancel>()
     // Positions advance with each reply, also without a change that the source would signal.
     const sendPoll: PollSender = (poll, send, done) => {
       if (!poll.mayHoldLong) return send(poll, done)
-      return send(this.#isAwaited(range) ? withBriefHold(poll) : { ...poll, holdMs }, (outcome) => {
+      const finish: typeof done = (outcome) => {
         done(outcome)
         if (!this.isConsistent) onReadable()
-      })
+      }
+      if (this.#isAwaited(range)) return send(withBriefHold(poll), finish)
+      const hurry = (): void => {
+        stop()
+        cancel = send(withBriefHold(poll), finish)
+      }
+      const stop = (): void => {
+        longPolls.delete(hurry)
+        cancel()
+      }
+      longPolls.add(hurry)
+      let cancel = send({ ...poll, holdMs }, (it) => void (longPolls.delete(hurry) && finish(it)))
+      return stop
     }
     const common = { timeoutMs, initial: 'empty', previous: false, checksPermission: true } as const
     const spec = { ...resolveTarget(namespace, keys), ...common, sendPoll }
     const source = (this.isConsistent ? openFeed : openWatch)(context, spec, onReadable)
     const { span } = spec
-    const range: FollowedRange = { span, source, progress: new Map(), isStarted: false, held: [] }
+    const range: FollowedRange = {
+      span,
+      source,
+      progress: new Map(),
+      longPolls,
+      isStarted: false,
+      held: []
+    }
     return range
   }
 

@@ -11,7 +11,7 @@ import { dropTable, liveQuery } from '../../../src/layers/tables/index.ts'
 import { seeds } from '../../scale.ts'
 import { restore, save } from '../../support/backup/stores-fixture.ts'
 import { range } from '../../support/tables/bank.ts'
-import { openBoard, where } from './board-fixture.ts'
+import { openBoard, TRIP_MS, where } from './board-fixture.ts'
 import { runShop } from './visitors-fixture.ts'
 
 const columnOf = (column: number, more = {}) =>
@@ -198,3 +198,17 @@ test.each([
     }
   })
 )
+
+test('writes of other keys do not delay the first result of a query by an index', () =>
+  runShop('busy', async (shop) => {
+    const { db, kv, open, advance } = await openBoard(shop, { rows: 4, isSpread: true })
+    const cards = await open()
+    await cards.live(columnOf(1)).next()
+    await advance(1_000)
+    await db.cards.insertMany(
+      range(32).map((id) => ({ team: 'blue', id, column: 0, rank: id, text: '' }))
+    )
+    const startedAt = kv.runtime.monotonic()
+    expect((await cards.live(columnOf(0)).next()).value).toHaveLength(4)
+    expect(kv.runtime.monotonic() - startedAt).toBeLessThan(6 * TRIP_MS)
+  }))

@@ -46,8 +46,11 @@ for (const { run, nodes, isSpread } of CLUSTERS) {
         await advance(1_000)
         await db.cards.update({ ...where, id: 999 }, { column: 1 })
         expect((await step('move', () => live.next())).value).toEqual(rows.slice(-21, -1).reverse())
-        const list = nodes === 3 ? 1 : 2
-        expect(trips).toEqual({ open: 1, first: 3, key: 2, index: 3, list, count: 2, move: 0 })
+        // Several logs each need a check, and the query reads the versions of its shards before it.
+        const own = isSpread
+          ? { first: 4, key: 3, list: 2, count: 3 }
+          : { first: 3, key: 2, list: 1, count: 2 }
+        expect(trips).toEqual({ open: 1, index: 3, move: 0, ...own })
       },
       nodes
     )
