@@ -89,8 +89,9 @@ test('a mismatch that follows from an outdated read causes a retry', () =>
     await db.orders.insert(ADA)
     const paid = { ...ADA, status: 'paid' } as const
     const deleted = db.transaction(async (tx, { attempt }) => {
-      await Promise.all([tx.orders.get(ADA), tx.orders.find()])
+      await tx.orders.get(ADA)
       if (attempt === 1) await kv.outsideTransaction(() => db.orders.upsert(paid))
+      await tx.orders.find()
       return await tx.orders.delete(paid)
     })
     expect(await deleted).toBe(true)
