@@ -168,7 +168,7 @@ export class OneNode implements Transport {
     const map = {
       clusterId: ID,
       epoch: 1,
-      clusterVersion: PROTOCOL_VERSION,
+      clusterVersion: this.hello.version,
       settings: { ...SETTINGS, partitions: 1, replicas: 1 },
       nodes: [{ id: NODE, storeId: ID, ...record }],
       placements: [0, 1].map((group) => ({ group, members })),

@@ -1,7 +1,8 @@
 import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
+import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { Stamp, StampCarrier } from '../../../base/protocol/history/stamp.ts'
-import type { ClusterId, NodeId } from '../../../base/protocol/ids.ts'
+import type { NodeId } from '../../../base/protocol/ids.ts'
 import { isOlderVersion, requestSince } from '../../../base/protocol/links/formats.ts'
 import { FragmentJoiner } from '../../../base/protocol/links/fragments.ts'
 import { decodeFrame, FRAME, type Frame } from '../../../base/protocol/links/frame.ts'
@@ -39,8 +40,7 @@ const RECHECK_MS = 100
 const NODE_ROUND_TRIPS = 3
 
 export interface LinkHandlers extends LinkObserver {
-  /** Empty until the cluster map is known. */
-  clusterId(): ClusterId
+  map(): ClusterMap | undefined
   newRequestId(): number
   /** Runs `event` at the end of this turn, unless the router has stopped by then. */
   soon(event: () => void): void
@@ -67,7 +67,7 @@ interface LinkState {
   /** When the last part of an incomplete frame arrived. */
   receivingAt?: number | undefined
   joiner?: FragmentJoiner | undefined
-  /** It was closed for its silence, but the transport has not reported it down yet. */
+  /** It is being closed, but the transport has not reported it down yet. */
   isClosing?: true
 }
 
@@ -108,7 +108,7 @@ export class NodeLinks {
   start(): void {
     const hello = { ...CLIENT_HELLO, version: this.#version }
     this.#transport.start({
-      hello: () => encodeHello({ ...hello, clusterId: this.#handlers.clusterId() }),
+      hello: () => encodeHello({ ...hello, clusterId: this.#handlers.map()?.clusterId ?? '' }),
       up: (link) => this.#onUp(link),
       frame: (node, frame) => this.#onFrame(node, frame),
       receiving: (node) => this.#onReceiving(node),
@@ -214,9 +214,16 @@ export class NodeLinks {
 
   /** Rejects a request that the node is too old to decode; sending it would close the link. */
   #checkVersion(node: NodeId, request: Request): Reply | undefined {
-    const version = this.#links.get(node)?.version ?? PROTOCOL_VERSION
+    const state = this.#links.get(node)
+    const version = state?.version ?? PROTOCOL_VERSION
     const required = isOlderVersion(version) ? requestSince(request) : 1
     if (required <= version) return undefined
+    // After an upgrade, such a link leads to a process that has ended unnoticed.
+    if (state && required <= (this.#handlers.map()?.clusterVersion ?? 0)) {
+      if (!state.isClosing) this.#handlers.soon(() => this.close(node, 'the node has been updated'))
+      state.isClosing = true
+      return SILENT
+    }
     const message =
       `node ${node} runs version ${version}, but this request needs version ${required}; ` +
       'update all nodes, then run "keymesh cluster upgrade"'
@@ -254,7 +261,7 @@ export class NodeLinks {
             : 'Update this client'
         return `protocol version: the node runs ${versions}. ${advice}`
       }
-      const own = this.#handlers.clusterId()
+      const own = this.#handlers.map()?.clusterId ?? ''
       const isForeign = own !== '' && hello.clusterId !== '' && hello.clusterId !== own
       return isForeign ? 'wrong_cluster' : hello
     } catch (error) {

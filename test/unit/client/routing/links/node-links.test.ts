@@ -111,6 +111,24 @@ test('a request too new for a node fails without closing the link', () => {
   expect(node.closed).toEqual([])
 })
 
+test('after an upgrade, a link to an old process is replaced, and the request is sent', () => {
+  const node = new OneNode(5)
+  node.hello = { ...node.hello, version: 4 }
+  node.driver.start(() => {})
+  node.run(50)
+  // The client refreshes its map after so long.
+  node.hello = { ...node.hello, version: 5 }
+  node.run(31_000)
+  node.driver.call(mutate, { timeoutMs: 1_000 }, () => {})
+  node.run(900)
+  const outcomes: CallOutcome[] = []
+  const change = { type: 'set', settings: { balance: 'size' } } as const
+  const tooNew = { kind: 'mutate', operation: { type: 'change-cluster', change } } as const
+  node.driver.call(tooNew, { timeoutMs: 1_000 }, (outcome) => outcomes.push(outcome))
+  node.run(900)
+  expect([outcomes, node.closed]).toMatchObject([[{ ok: true }], ['the node has been updated']])
+})
+
 test('close cancels the calls that outlast the grace period', () => {
   const node = startNode()
   node.silent = true
