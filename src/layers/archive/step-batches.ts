@@ -98,7 +98,7 @@ class Collector {
         this.failure = { error }
       }
     )
-    const step = await (due ? Promise.race([this.#reading, due]) : this.#reading)
+    const step = await (due === undefined ? this.#reading : Promise.race([this.#reading, due]))
     if (step !== undefined) this.#reading = undefined
     return step
   }
