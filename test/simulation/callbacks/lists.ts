@@ -131,7 +131,13 @@ export class Lists {
     const end = pick(this.#random, ['ttl', 'touch', 'lease', 'delete'] as const)
     this.#begin(end).steps = [{ type: 'append', key, element: GONE }]
     await using lease = end === 'lease' ? await kv.lock(key, { ttl: 1_000 }) : undefined
-    await kv.put(key, true, end === 'ttl' ? { ttl: lifeMs } : lease ? { lease } : {})
+    try {
+      await kv.put(key, true, end === 'ttl' ? { ttl: lifeMs } : lease ? { lease } : {})
+    } catch (error) {
+      // A fault can end the lease before the put.
+      if (lease && error instanceof KeyMeshError && error.code === 'fenced') return
+      throw error
+    }
     this.#visitors.push(slot)
     await this.#program.runtime.sleep(lifeMs / 2)
     if (end === 'touch') await kv.touch(key, lifeMs)

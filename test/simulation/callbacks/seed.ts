@@ -18,21 +18,17 @@ import { recordTransitions, type Transition } from './transitions.ts'
 const IDLE_MS = 5_000
 const BEFORE_FAULTS_MS: DurationRange = [100, 500]
 /** Each run draws one value. Only the long runs see a lost node replaced or a disk fill. */
-const FAULTS_MS = [2_000, 2_000, 2_000, 2_000, 3_000, 3_000, 3_000, 8_000] as const
+const FAULTS_MS = [2_000, 3_000, 8_000] as const
 /** Faults can stop all progress, so some of the operator's changes take effect only afterwards. */
 const AFTER_FAULTS_MS = 1_000
+/** Within this time after the faults, both a writing and a read-only callback must commit. */
+const PROGRESS_MS_MAX = 30_000
 const UPGRADE_MS_MAX = 5_000
-const PARTITIONS_MAX = 8
+const PARTITIONS_MAX = 16
 /** Maximum pause between two calls of a loop. Each run draws one value. */
 const PAUSES_MS_MAX = [200, 500] as const
 /** Failures that the workloads bring about themselves. */
-const EXPECTED_CODES: readonly string[] = [
-  'conflict',
-  'contention',
-  'fenced',
-  'lock_lost',
-  'not_found'
-]
+const EXPECTED_CODES: readonly string[] = ['conflict', 'contention', 'lock_lost', 'not_found']
 
 export type CallbackReport = Lists['counts'] & {
   readonly coinMoves: number
@@ -89,7 +85,9 @@ export function runCallbackSeed(seed: number): Promise<CallbackReport> {
       cluster.network.resetLatency()
       const deadline = runtime.monotonic() + UPGRADE_MS_MAX
       while (swarm.upgrades.isOutdated && runtime.monotonic() < deadline) await runtime.sleep(100)
+      const before = lists.counts
       await runtime.sleep(AFTER_FAULTS_MS)
+      await awaitProgress(program, lists, before)
       loops.isRunning = operator.isRunning = false
       const whileRunning = new Set(transitions)
       await operating
@@ -103,6 +101,17 @@ export function runCallbackSeed(seed: number): Promise<CallbackReport> {
     if (malformed !== undefined) throw new Violation(`a node could not read a frame: ${malformed}`)
     return { ...lists.counts, coinMoves: coin.moves, transitions }
   })
+}
+
+async function awaitProgress({ runtime }: Program, lists: Lists, before: Lists['counts']) {
+  const deadline = runtime.monotonic() + PROGRESS_MS_MAX
+  for (const kind of ['writing', 'readOnly'] as const) {
+    while (lists.counts[kind] === before[kind]) {
+      if (runtime.monotonic() > deadline)
+        throw new Violation(`no ${kind} callback has committed since the faults ended`)
+      await runtime.sleep(100)
+    }
+  }
 }
 
 class Loops {

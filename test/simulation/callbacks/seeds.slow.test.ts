@@ -12,8 +12,8 @@ const covered = new Set<Transition>()
 test.each(SEEDS)(
   'callbacks that scan are strictly serializable under random faults, with TEST_FIRST_SEED=%i',
   async (seed) => {
-    const { writing, readOnly, coinMoves, transitions } = await runCallbackSeed(seed)
-    expect(writing + readOnly + coinMoves).toBeGreaterThan(0)
+    const { writing, readOnly, transitions } = await runCallbackSeed(seed)
+    expect(Math.min(writing, readOnly)).toBeGreaterThan(0)
     for (const transition of transitions) covered.add(transition)
   },
   120_000
