@@ -1,16 +1,15 @@
-import type { Cancel } from '../../base/platform/clock.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
 import { isDataOperation } from '../../base/protocol/keys/operation.ts'
 import { openFeed } from '../../client/operations/changes/change-feed.ts'
 import { writeFenced } from '../../client/operations/transactions/fenced-write.ts'
 import { runTransaction } from '../../client/operations/transactions/transaction.ts'
 import { openWatch } from '../../client/operations/watches/open-watch.ts'
-import type { WriteBatches } from '../../client/operations/write-batches.ts'
 import type { CallOperation, OnOutcome } from '../../client/routing/calls/types.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import { createLocalContext } from '../../core/runtime/local-client.ts'
 import type { NodeServer } from '../../core/server/node.ts'
 import type { Backend } from './backend.ts'
+import { LingeringWrites } from './lingering-writes.ts'
 
 /** The error that lock holders and waiters receive when this node stops. */
 export const STOPPING: Failure = failure(
@@ -33,7 +32,7 @@ export function createBackend(server: NodeServer): NodeBackend {
     input: server.input,
     output: server.output,
     sockets: () => (server.access.epoch === 0 ? undefined : server.clientLinks.sockets),
-    call: withBatches(server.call, context.batches),
+    call: withBatches(server.call, new LingeringWrites(context, context.batches)),
     transact: (request, call, done) => runTransaction(context, request, call, done),
     lock: (request, call, done) => locks.acquire(request, call, done),
     watch: (request, onChanges) => {
@@ -70,12 +69,11 @@ export function createBackend(server: NodeServer): NodeBackend {
 }
 
 /** Lets the single writes of all callers share commands, unless the router must ask the caller. */
-function withBatches(call: Backend['call'], batches: WriteBatches): Backend['call'] {
+function withBatches(call: Backend['call'], writes: LingeringWrites): Backend['call'] {
   return (request, options, done) => {
     const any: CallOperation = request
     if (any.kind !== 'mutate' || !isDataOperation(any.operation) || options.isNeeded !== undefined)
       return call(request, options, done)
-    const write = { operation: any.operation, options, done: done as OnOutcome<'mutate'> }
-    return batches.send([write])[0] as Cancel
+    return writes.send({ operation: any.operation, options, done: done as OnOutcome<'mutate'> })
   }
 }
