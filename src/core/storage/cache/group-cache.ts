@@ -9,6 +9,7 @@ import { DATA_PREFIX, isBlockKey, isHistoryKey } from '../../state/rows/row-keys
 import type { RecordPart, Table, UsedRow } from '../../state/rows/rows.ts'
 import { UNREAD_RECORDS } from '../../state/rows/unread-record.ts'
 import type { LargeRowSizes } from '../compaction/stale-data.ts'
+import type { Location } from '../layout/reference.ts'
 import {
   type Generation,
   GROUP_POINTER,
@@ -38,6 +39,12 @@ export const keyCopyBytes = (userKey: Uint8Array): number =>
 const ANY_HEAD = (): boolean => true
 /** A scan reads all values of the keys in a group's directory in one turn, so they must be small. */
 const isListable = ({ value }: Slot): boolean => value === undefined || isCacheable(value)
+
+interface UncachedRow {
+  readonly key: Uint8Array
+  readonly bytes: number
+  readonly location: Location | undefined
+}
 
 export interface GroupCacheDeps {
   readonly store: SeparatedStore
@@ -88,11 +95,8 @@ export class GroupCache implements Table {
   /** The values of those two lists. A slot in both has only its newer value. */
   #dirtyRows: HeldRows
   #flushingRows: HeldRows
-  /**
-   * The last key that a lookup found but did not cache, with the size of its value. Must be reset
-   * whenever the store changes.
-   */
-  #uncached: { readonly key: Uint8Array; readonly bytes: number } | undefined
+  /** The last row that was read but not cached. Must be reset whenever the store changes. */
+  #uncached: UncachedRow | undefined
   /** The changes in `#dirty` that probably leave a value in its file as it is. */
   readonly #keepingValues = new Set<Slot>()
   /** Whether the group's stored state is being replaced or dropped. */
@@ -241,7 +245,8 @@ export class GroupCache implements Table {
   }
 
   #onUncached(key: Uint8Array, stored: Uint8Array | ValueHead): void {
-    this.#uncached = { key, bytes: stored.length }
+    const location = stored instanceof Uint8Array ? undefined : stored.location
+    this.#uncached = { key, bytes: stored.length, location }
     this.#store.keptValues.onRead(key, stored)
     if (!isCacheable(stored)) this.#largeRowSizes.set(this.#records.lastHash, stored.length)
   }
@@ -312,7 +317,9 @@ export class GroupCache implements Table {
     else {
       if (!this.#storedKeys.mayContain(added.hash)) added.mayBeStored &&= isHistoryKey(key)
       const isUncached = slot === undefined && added.mayBeStored
-      const known = before ?? (this.#uncached?.key === key ? this.#uncached.bytes : undefined)
+      const read = this.#uncached?.key === key ? this.#uncached : undefined
+      const known = before ?? read?.bytes
+      added.replacedAt = read?.location
       added.isStored = known !== undefined
       added.replacedBytes = known ?? (isUncached ? this.#largeRowSizes.get(added.hash) : undefined)
       this.#uncached = undefined
@@ -351,7 +358,8 @@ export class GroupCache implements Table {
       batch.push(this.pointerWrite({ generation: this.#generation, live: true }))
     }
     for (const slot of slots) {
-      const { key, value } = slot
+      const { key, value, replacedAt } = slot
+      slot.replacedAt = undefined
       const wasStored = slot.mayBeStored ? slot.isStored || undefined : false
       // A key that was created and deleted between two flushes, as in a queue, needs no tombstone.
       slot.mayBeStored ||= value !== undefined
@@ -361,7 +369,13 @@ export class GroupCache implements Table {
       // Every deleted row is stale data, even if its size is unknown.
       const replacedBytes = slot.replacedBytes ?? (value === undefined ? 0 : undefined)
       if (!slot.mayBeStored) continue
-      const write = { key: stateKey(this.#prefix, key), value, replacedBytes, wasStored }
+      const write = {
+        key: stateKey(this.#prefix, key),
+        value,
+        replacedBytes,
+        replacedAt,
+        wasStored
+      }
       const isKeeping = this.#keepingValues.size > 0 && this.#keepingValues.delete(slot)
       batch.push(isKeeping ? { ...write, mayKeepValue: true } : write)
     }

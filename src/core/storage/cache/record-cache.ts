@@ -1,6 +1,7 @@
 import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { isHistoryKey } from '../../state/rows/row-keys.ts'
+import type { Location } from '../layout/reference.ts'
 import { hashKey, KeyTable } from '../structures/key-table.ts'
 import { OffloadedRow, type UnflushedRow } from '../values/offloaded-row.ts'
 
@@ -21,6 +22,8 @@ export interface Slot {
   isStored: boolean
   /** The size of the stored value that the next flush replaces. Undefined if none is known. */
   replacedBytes: number | undefined
+  /** As in RowWrite. Only set until that flush begins. */
+  replacedAt: Location | undefined
   /** Whether the slot has been used since the last `rotate`. */
   isRecent: boolean
 }
@@ -153,6 +156,7 @@ export class RecordMap {
       mayBeStored: true,
       isStored: false,
       replacedBytes: undefined,
+      replacedAt: undefined,
       isRecent: true
     }
     this.#slots.add(slot)

@@ -3,6 +3,7 @@ import { VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { putU32, u32At } from '../../../base/protocol/bytes.ts'
 import { transientSlab } from '../../../base/protocol/encoding/slab.ts'
 import { HAS_EXPIRY, HASH_BYTES, headerLength } from '../../../base/protocol/keys/record.ts'
+import type { Location } from '../layout/reference.ts'
 import { hashKey } from '../structures/key-table.ts'
 
 /*
@@ -34,6 +35,8 @@ const GROWTH = 5 / 4
 export interface ValueHead {
   readonly head: Uint8Array
   readonly length: number
+  /** Where the value is, if the head was read from its reference. */
+  readonly location?: Location
 }
 
 interface Shard {

@@ -1,6 +1,7 @@
 import { crc32 } from '../../../base/platform/crc32.ts'
 import { type StateWrite, VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
 import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
+import type { Location } from '../layout/reference.ts'
 
 /** Where the bytes of an offloaded row are. */
 export interface RowLocation {
@@ -69,6 +70,8 @@ export interface RowWrite extends Omit<StateWrite, 'value'> {
   readonly value: UnflushedRow | undefined
   /** Whether the store has the key before this write. Undefined if that is not certain. */
   readonly wasStored?: boolean | undefined
+  /** A hint: where the stored value was when its head was read. It saves a lookup. */
+  readonly replacedAt?: Location | undefined
   /** A hint that the value differs from the stored one only in its head. */
   readonly mayKeepValue?: boolean
   /** A row of an incoming snapshot: its key is new, occurs once, and belongs in no cache yet. */

@@ -72,9 +72,10 @@ export class ValueReader {
     if (row === undefined || !isReference(row)) return row
     const reference = decodeReference(key, row)
     if (reference && isCacheable(reference) && !this.hasLocation(key)) this.#deps.onMiss(key)
-    const length = reference && valueLengthOf(reference)
-    const head = headOf(row).subarray(0, Math.min(length ?? 0, VALUE_HEAD_BYTES))
-    return length !== undefined && isEnough(head) ? { head, length } : this.#follow(key, row)
+    if (reference === undefined) return this.#follow(key, row)
+    const length = valueLengthOf(reference)
+    const head = headOf(row).subarray(0, Math.min(length, VALUE_HEAD_BYTES))
+    return isEnough(head) ? { head, length, location: reference } : this.#follow(key, row)
   }
 
   /** Like `get`, but returns what is left of a damaged value, and does not report it. */

@@ -57,7 +57,7 @@ describe.each([
           expect(store.get(KEY)).toEqual(second)
           harness.collect(200)
         }
-        expect(store.reader.getHead(KEY, () => true)).toEqual({
+        expect(store.reader.getHead(KEY, () => true)).toMatchObject({
           head: second.subarray(0, 40),
           length: second.length
         })

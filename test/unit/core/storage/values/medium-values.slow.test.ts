@@ -122,7 +122,10 @@ describe('medium values', () => {
     harness.crash()
     harness.disk.corrupt('value-0000000001.data', 0, 1_000)
     const head = recordOf(keyOf('0'), 'old').slice(0, 40)
-    expect(harness.store.reader.getHead(keyOf('0'), () => true)).toEqual({ head, length: 1_000 })
+    expect(harness.store.reader.getHead(keyOf('0'), () => true)).toMatchObject({
+      head,
+      length: 1_000
+    })
     expect(() => harness.store.reader.getHead(keyOf('0'), () => false)).toThrow('simulated fault')
   })
 })

@@ -84,8 +84,8 @@ test('prefetched gets cause no compaction, unlike plain ones', async () => {
   await writeTables(store, ['a', 'z'], ['a', 'z'])
   const log = (): string => fs.readFileSync(path.join(directory, 'LOG'), 'utf8')
   for (let i = 0; i < 300; i++) {
-    await prefetched(store, key)
-    expect(store.get(key)).toEqual(utf8('old'))
+    await prefetched(store, utf8(`key${i}`))
+    expect(store.get(utf8(`key${i}`))).toBeUndefined()
   }
   expect(log()).not.toMatch(/Compacting/)
   for (let i = 0; i < 300; i++) store.get(utf8('l'))
