@@ -1,3 +1,4 @@
+import { loadCrcAddon } from '../base/platform/crc32.ts'
 import { errorCode, errorMessage } from '../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../base/platform/logger.ts'
 import { memoryLimit } from '../base/platform/memory-limit.ts'
@@ -242,6 +243,9 @@ async function prepareStart(options: NodeOptions, logger: Logger): Promise<Check
   for (const address of checked.announce) checkDialable('announce', address)
   await loadHash()
   await loadLevel()
+  await loadCrcAddon().catch((error) =>
+    logger.log('info', 'computing checksums without their addon', { error: errorMessage(error) })
+  )
   checkDataDirectory(checked.data)
   createDataDirectory(checked.data)
   return checked

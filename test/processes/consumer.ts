@@ -9,7 +9,7 @@ import {
   writeFileSync
 } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join, resolve } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import process from 'node:process'
 import { promisify } from 'node:util'
 
@@ -53,6 +53,7 @@ export class Consumer implements Disposable {
     const dependencies = { ...manifest.dependencies, ...manifest.optionalDependencies }
     const needed = [...Object.keys(dependencies), '@types']
     for (const name of allPackages ? readdirSync(join(ROOT, 'node_modules')) : needed) {
+      mkdirSync(dirname(join(modules, name)), { recursive: true })
       symlinkSync(join(ROOT, 'node_modules', name), join(modules, name))
     }
     await this.#tool('tar', ['-xzf', this.#tarball, '-C', modules])

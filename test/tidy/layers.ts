@@ -225,8 +225,9 @@ export const PURE_MODULES: ReadonlySet<string> = new Set([
   'node:zlib'
 ])
 
-/** Pure files that may use `await`, because WebAssembly is compiled asynchronously at startup. */
+/** Pure files that may `await`, because WebAssembly and addons load asynchronously at startup. */
 export const ASYNC_LOADERS: ReadonlySet<string> = new Set([
+  'src/base/platform/crc32.ts',
   'src/base/protocol/keys/partitioning.ts'
 ])
 

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process'
 import process from 'node:process'
 import zlib from 'node:zlib'
 import { expect, test } from 'vitest'
-import { crc32 } from '../../../../src/base/platform/crc32.ts'
+import { crc32, loadCrcAddon } from '../../../../src/base/platform/crc32.ts'
 
 const MODULE = new URL('../../../../src/base/platform/crc32.ts', import.meta.url).href
 
@@ -18,6 +18,25 @@ test('short and long data have the checksum of zlib', () => {
     const data = Uint8Array.from({ length }, (_, i) => 31 * i + length)
     expect(crc32(data, length)).toBe(zlib.crc32(data, length))
   }
+})
+
+test('the addon computes the checksum of zlib, for any view and initial value', async () => {
+  await loadCrcAddon()
+  const source = Uint8Array.from({ length: 70_000 }, (_, i) => (i * i) >>> 3)
+  let checksum = 0
+  for (let length = 500; length < 69_000; length += 1 + (length >>> 6)) {
+    const data = source.subarray(length % 17, (length % 17) + length)
+    expect(crc32(data, checksum)).toBe(zlib.crc32(data, checksum))
+    checksum = crc32(data, checksum)
+  }
+})
+
+test('zlib remains in use if the addon has no binary', () => {
+  const program = `
+    process.env.NAPI_RS_NATIVE_LIBRARY_PATH = '/missing.node'
+    await (await import('${MODULE}')).loadCrcAddon().catch(() => console.log('rejected'))
+    console.log(crc32(new Uint8Array(1_000)))`
+  expect(run(program)).toBe(`rejected\n${zlib.crc32(new Uint8Array(1_000))}\n`)
 })
 
 test('no flag of V8 changes', () => {
