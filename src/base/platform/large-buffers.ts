@@ -5,7 +5,7 @@
  */
 
 /** For a shorter buffer, neither function would save time. */
-const LARGE_BYTES_MIN = 4 * 1024
+export const LARGE_BYTES_MIN = 4 * 1024
 
 /** The caller must overwrite all bytes, which may be those of any freed buffer. */
 export function allocateUninitialized(length: number): Uint8Array {

@@ -1,13 +1,13 @@
 import type { Connection, Stream } from '@libp2p/interface'
 import { allocateUninitialized, canFree, free } from '../../platform/large-buffers.ts'
 import { putU32, u32At } from '../../protocol/bytes.ts'
-import { transientSlab } from '../../protocol/encoding/slab.ts'
 import {
   asYamuxStream,
   DATA_BYTES_MAX,
   ESTABLISHED,
   HEADER_BYTES,
   type Layer,
+  LENGTH_BYTES,
   type Muxer,
   muxerOf,
   type NoiseLayer,
@@ -15,6 +15,7 @@ import {
   type TcpLayer,
   type YamuxStream
 } from './libp2p-internals.ts'
+import { recordOf } from './openssl-ciphers.ts'
 
 // This relies on internals of libp2p, so keep it only while it saves CPU time. To measure that,
 // remove the call of `useFastPath` and run `npm run bench -- compare HEAD`.
@@ -27,8 +28,6 @@ interface Receiver {
 /** Sends the first `length` bytes of OUTGOING_DATA, or returns false if libp2p must send them. */
 export type DirectSend = (length: number) => boolean
 
-/** The length prefix of a Noise record. */
-const LENGTH_BYTES = 2
 /** The first four bytes of the header of a data frame without flags. */
 const PLAIN_DATA = 0
 
@@ -115,20 +114,10 @@ class FastPath {
     putU32(frame, 0, PLAIN_DATA)
     putU32(frame, 4, stream.streamId)
     putU32(frame, 8, length)
-    const sealed = this.#noise.handshake.encrypt(frame)
-    const recordBytes = LENGTH_BYTES + sealed.length
-    const isLarge = canFree(sealed)
-    const record = isLarge
-      ? allocateUninitialized(recordBytes)
-      : transientSlab.allocate(recordBytes)
-    record[0] = sealed.length >>> 8
-    record[1] = sealed.length
-    record.set(sealed, LENGTH_BYTES)
+    const record = recordOf(this.#noise.handshake.encrypt(frame))
     this.#noise.metrics.encryptedPackets.increment()
     stream.sendWindowCapacity -= length
     this.#tcp.socket.write(record)
-    if (!isLarge) return
-    free(sealed)
     // The socket keeps the record unless the kernel has taken all of it.
     if (this.#tcp.socket.writableLength === 0) free(record)
   }

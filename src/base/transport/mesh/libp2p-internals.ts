@@ -58,7 +58,34 @@ export interface YamuxStream extends Layer, Pick<Stream, 'addEventListener'> {
 
 export type NoiseFactory = ReturnType<typeof noise>
 
+/** A Uint8Array or a Uint8ArrayList. */
+interface Bytes {
+  readonly byteLength: number
+  subarray(): Uint8Array
+}
+
+/** `decrypt` throws if the record is not authentic. It may put its result into `destination`. */
+export type Cipher = Record<
+  'encrypt' | 'decrypt',
+  (input: Bytes, nonce: Uint8Array, data: Uint8Array, key: Uint8Array, destination?: Bytes) => Bytes
+>
+
+interface Extensions {
+  streamMuxers: string[]
+}
+
+type PerformHandshake = (...args: unknown[]) => Promise<{ payload: { extensions?: Extensions } }>
+
+interface Encrypter {
+  readonly crypto: Cipher
+  readonly extensions: Extensions
+  performHandshakeInitiator: PerformHandshake
+  performHandshakeResponder: PerformHandshake
+}
+
+export const YAMUX_PROTOCOL = '/yamux/1.0.0'
 /** A Noise record is a u16 length, the ciphertext and an authentication tag. */
+export const LENGTH_BYTES = 2
 export const TAG_BYTES = 16
 /** A yamux header is version u8, type u8, flags u16, stream id u32 and length u32. */
 export const HEADER_BYTES = 12
@@ -66,6 +93,8 @@ export const HEADER_BYTES = 12
 export const DATA_BYTES_MAX = 0xffff - TAG_BYTES - HEADER_BYTES
 /** yamux's StreamState of a stream that both sides have opened. */
 export const ESTABLISHED = 3
+
+export const asEncrypter = (noise: object): Encrypter => noise as Encrypter
 
 export const asTcpLayer = (tcp: object): TcpLayer => tcp as TcpLayer
 

@@ -4,13 +4,14 @@ import { JSDOM_ADVICE, utf8 } from '../../protocol/bytes.ts'
 import type { ListenFailure } from '../errors.ts'
 import type { PeerTraffic } from '../traffic.ts'
 import type { ClusterKeys, Link, Transport } from '../transport.ts'
-import { hasNativeChaCha, withOpenSsl } from './chacha.ts'
+import { hasFastAes, withAesGcm } from './aes-gcm.ts'
 import { withHandshakeErrors } from './libp2p-errors.ts'
 import { containedNoise } from './libp2p-exceptions.ts'
 import { openHost, prologueOf } from './libp2p-host.ts'
 import type { NoiseFactory } from './libp2p-internals.ts'
 import { type LinkBounds, Links } from './links.ts'
 import { countedNoise, RECORDS_MAX } from './nonce-counter.ts'
+import { hasNativeChaCha, withOpenSsl } from './openssl-ciphers.ts'
 
 export interface Libp2pTransportOptions extends ClusterKeys {
   /** A key from `generateIdentity`. Clients pass undefined to get a temporary identity. */
@@ -94,10 +95,16 @@ async function encryptersOf({ clusterKey, oldClusterKey }: ClusterKeys): Promise
 }
 
 function noiseWith(prologueBytes: Uint8Array): NoiseFactory {
-  const plain = hasNativeChaCha()
-    ? withOpenSsl(noise({ prologueBytes }))
-    : noise({ prologueBytes, crypto: pureJsCrypto })
-  return withHandshakeErrors(containedNoise(countedNoise(plain)))
+  return withHandshakeErrors(containedNoise(countedNoise(fastestNoise(prologueBytes))))
+}
+
+let offersAes: boolean | undefined
+
+function fastestNoise(prologueBytes: Uint8Array): NoiseFactory {
+  if (!hasNativeChaCha()) return noise({ prologueBytes, crypto: pureJsCrypto })
+  const factory = withOpenSsl(noise({ prologueBytes }))
+  offersAes ??= hasFastAes()
+  return offersAes ? withAesGcm(factory) : factory
 }
 
 /** Rejects jsdom, where libp2p loads but every handshake fails. */

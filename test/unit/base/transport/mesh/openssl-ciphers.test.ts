@@ -1,7 +1,7 @@
 import { pureJsCrypto } from '@chainsafe/libp2p-noise'
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../../../src/base/platform/random.ts'
-import { preferOpenSsl } from '../../../../../src/base/transport/mesh/chacha.ts'
+import { preferOpenSsl } from '../../../../../src/base/transport/mesh/openssl-ciphers.ts'
 
 test.each([0, 367, 368, 383, 384, 1_183, 1_184, 1_199, 1_200, 5_000])(
   'a record of %i bytes is sealed as the Noise library seals it, and must be authentic',
