@@ -10,7 +10,7 @@ const SUBSTITUTES = [
   [/\/byte-string\.ts$/, 'byte-string.ts'],
   [/^msgpackr\/pack$/, 'msgpack-writer.ts'],
   [/\/tracing\.ts$/, 'tracing.ts'],
-  [/\/joined-calls\.ts$/, 'omissions.ts'],
+  [/\/(joined-calls|large-buffers)\.ts$/, 'omissions.ts'],
   [/\/settings\/table\.ts$/, 'omissions.ts'],
   [
     /\/(callback-context|internal-calls|internal-operations|snapshot|view-health)\.ts$/,

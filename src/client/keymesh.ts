@@ -1,5 +1,6 @@
 import { throwWithCallers } from './calls/callers.ts'
 import '../base/platform/async-dispose.ts'
+import { freeBufferOf } from '../base/platform/large-buffers.ts'
 import { shareClasses } from '../base/platform/package-copies.ts'
 import { WaitGroup } from '../base/platform/wait-group.ts'
 import { equalBytes } from '../base/protocol/bytes.ts'
@@ -216,13 +217,12 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async get<T extends V = V>(key: Key, options?: GetOptions): Promise<T | undefined> {
     const decoder = this.#namespace.decoderFor(key)
-    const record = await this.#read(key, options)
-    return record && decoder.value<T>(record)
+    return await this.#read(key, options, (record) => decoder.value<T>(record))
   }
 
   async getEntry<T extends V = V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined> {
     const decoder = this.#namespace.decoderFor(key)
-    return decoder.entry<T>(await this.#read(key, options))
+    return await this.#read(key, options, (record) => decoder.entry<T>(record))
   }
 
   async getMany<T extends V = V>(
@@ -240,7 +240,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   }
 
   async has(key: Key, options?: GetOptions): Promise<boolean> {
-    return (await this.#read(key, options)) !== undefined
+    return (await this.#read(key, options, () => true)) ?? false
   }
 
   async put<T extends V>(
@@ -258,7 +258,9 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       ...condition(checked),
       ...checkExpiry(options)
     } as const
-    return writtenOf(await this.#mutate(operation, checked))
+    const result = await this.#mutate(operation, checked)
+    freeBufferOf(bytes)
+    return writtenOf(result)
   }
 
   async delete(key: Key, options?: DeleteOptions): Promise<Deleted> {
@@ -469,14 +471,24 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     return this.#client.writes.within(leftCallback(this.#context))
   }
 
-  async #read(key: Key, options: GetOptions | undefined): Promise<ReadRecord | undefined> {
+  /** `decode` must keep no view of the record. */
+  async #read<T>(
+    key: Key,
+    options: GetOptions | undefined,
+    decode: (record: ReadRecord) => T
+  ): Promise<T | undefined> {
     const checked = this.#checkOptions(options, GET_OPTIONS)
     const consistency = checked.consistency ?? this.#client.defaults.consistency
     const fullKey = this.#namespace.fullKey(key)
     const attempt = this.#attemptFor(consistency)
-    if (attempt) return (await joinRead(attempt, [fullKey], checked))[0]
-    const outcome = await this.#call({ kind: 'get', key: fullKey, consistency }, checked)
-    return outcome.record
+    const record = attempt
+      ? (await joinRead(attempt, [fullKey], checked))[0]
+      : (await this.#call({ kind: 'get', key: fullKey, consistency }, checked)).record
+    if (record === undefined) return undefined
+    const decoded = decode(record)
+    // A transaction keeps its reads.
+    if (!attempt) freeBufferOf(record.value)
+    return decoded
   }
 
   /** Sends a write, and throws if the state machine rejected it. */

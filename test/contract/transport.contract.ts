@@ -1,4 +1,6 @@
+import { crc32 } from 'node:zlib'
 import { afterEach, beforeEach, describe, expect, test } from 'vitest'
+import { freeBufferOf, OWN_BUFFER_BYTES_MIN } from '../../src/base/platform/large-buffers.ts'
 import { utf8 } from '../../src/base/protocol/bytes.ts'
 import { DRAINED_BYTES, QUEUE_FULL } from '../../src/base/transport/transport.ts'
 import { Recorder, type TransportFixture } from '../support/transport/transport-harness.ts'
@@ -110,6 +112,22 @@ export function transportContract(
       const arrived = b.frames.find(({ channel }) => channel === 'bulk')?.frame
       expect(Buffer.compare(arrived ?? new Uint8Array(0), big)).toBe(0)
       expect(a.frames[0]?.frame.length).toBe(5 * MIB)
+    })
+
+    test('a sender may free a frame once it is copied, and a receiver a large frame', async () => {
+      const [a, b] = [await open('a'), await open('b')]
+      await connect(a, b)
+      const sizes = [OWN_BUFFER_BYTES_MIN, 40_000, 64_000, 300_000]
+      const sent = Array.from({ length: 24 }, (_, i) => new Uint8Array(sizes[i % 4] ?? 0).fill(i))
+      const expected = sent.map((frame) => crc32(frame))
+      for (const frame of sent)
+        a.transport.send(b.transport.self, [frame], 'main', () => freeBufferOf(frame))
+      await fixture.until(() => b.frames.length === sent.length, 'all frames')
+      expect(sent.filter(({ length }) => length > 0).length).toBe(0)
+      for (const [i, { frame }] of b.frames.entries()) {
+        expect(crc32(frame)).toBe(expected[i])
+        freeBufferOf(frame)
+      }
     })
 
     test('a client link has no bulk channel', async () => {

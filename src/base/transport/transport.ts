@@ -77,6 +77,7 @@ export interface TransportHandlers {
   up(link: Link): void
   /**
    * The handler may keep the frame. It is a view into a buffer that is at most four times its size.
+   * From OWN_BUFFER_BYTES_MIN on, the handler owns that buffer.
    */
   frame(peer: PeerId, frame: Uint8Array, channel: Channel): void
   /**
@@ -115,9 +116,15 @@ export interface Transport {
    * Queues one frame, the concatenation of `parts`, which must not change afterwards. Returns false
    * if there is no link or its queue is full. A node then closes the link, so it never loses a
    * frame on a link that stays open. A client keeps the link, and sends its request again later.
-   * The `bulk` channel exists only between nodes.
+   * The `bulk` channel exists only between nodes. The transport may call `onCopied`, even at once,
+   * when it no longer needs `parts`. The callback must not use the transport.
    */
-  send(peer: PeerId, parts: readonly Uint8Array[], channel?: Channel): boolean
+  send(
+    peer: PeerId,
+    parts: readonly Uint8Array[],
+    channel?: Channel,
+    onCopied?: () => void
+  ): boolean
   /**
    * How full the main channel's send queue is, from 0 to 1; 0 without a link. Senders of less
    * urgent traffic check this first, to leave space for Raft messages.

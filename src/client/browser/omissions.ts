@@ -16,6 +16,9 @@ export const encodedByName = settingsSince
 export const openSnapshot = (): Promise<never> =>
   Promise.reject(invalid('the browser build has no snapshots; use getMany() or transaction()'))
 
+/** Many browsers lack `ArrayBuffer.prototype.transfer`. */
+export const freeBufferOf = (): void => {}
+
 export const TRACKS_CALLBACKS = false
 
 export class CallbackContext {

@@ -1,5 +1,6 @@
 import { assert, panic } from '../../base/platform/assert.ts'
 import type { Cancel } from '../../base/platform/clock.ts'
+import { OWN_BUFFER_BYTES_MIN } from '../../base/platform/large-buffers.ts'
 import { concatBytes, NO_BYTES } from '../../base/protocol/bytes.ts'
 import { FRAME_BYTES_MAX } from '../../base/protocol/limits.ts'
 import {
@@ -100,7 +101,12 @@ export class SimulatedEndpoint implements Transport, Endpoint {
     } else this.#connect(attempt, target, expected)
   }
 
-  send(peer: PeerId, parts: readonly Uint8Array[], channel: Channel = 'main'): boolean {
+  send(
+    peer: PeerId,
+    parts: readonly Uint8Array[],
+    channel: Channel = 'main',
+    onCopied?: () => void
+  ): boolean {
     const open = this.#links.get(peer)
     if (open === undefined) return false
     const other = open.link.other(open.end).endpoint
@@ -108,6 +114,7 @@ export class SimulatedEndpoint implements Transport, Endpoint {
     if (!other.process.alive) this.#network.onKilled(other.process)
     // Copy like a socket does, because the sender may reuse its buffers.
     const frame = concatBytes([...parts, NO_BYTES])
+    onCopied?.()
     if (frame.length > FRAME_BYTES_MAX) panic(`a frame of ${frame.length} bytes is too large`)
     this.#network.sent.frames++
     this.#network.sent.bytes += frame.length
@@ -183,7 +190,9 @@ export class SimulatedEndpoint implements Transport, Endpoint {
   deliver(peer: PeerId, frame: Uint8Array, channel: Channel): void {
     this.onInput(peer, frame.length)
     this.onDeliver?.(frame)
-    this.#handlers?.frame(peer, frame, channel)
+    // The network may deliver the frame again.
+    const own = frame.length < OWN_BUFFER_BYTES_MIN ? frame : frame.slice()
+    this.#handlers?.frame(peer, own, channel)
   }
 
   redeliver(peer: PeerId, frame: Uint8Array, channel: Channel): void {

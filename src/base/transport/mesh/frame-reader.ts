@@ -1,5 +1,5 @@
 import type { Cancel } from '../../platform/clock.ts'
-import { allocateUninitialized, free } from '../../platform/large-buffers.ts'
+import { allocateUninitialized, free, OWN_BUFFER_BYTES_MIN } from '../../platform/large-buffers.ts'
 import { GUARANTEED_BYTES } from '../../platform/output-budget.ts'
 import { Malformed, u32At } from '../../protocol/bytes.ts'
 import type { FrameGate } from '../transport.ts'
@@ -151,5 +151,7 @@ function copy({ buffer, byteOffset }: Uint8Array, start: number, end: number): U
 
 function viewOrCopy({ buffer, byteOffset }: Uint8Array, start: number, end: number): Uint8Array {
   const view = new Uint8Array(buffer, byteOffset + start, end - start)
-  return view.length * PINNED_RATIO_MAX < buffer.byteLength ? view.slice() : view
+  const mayShare =
+    view.length < OWN_BUFFER_BYTES_MIN && view.length * PINNED_RATIO_MAX >= buffer.byteLength
+  return mayShare ? view : view.slice()
 }

@@ -21,6 +21,9 @@ export interface FrameStreamHandlers {
   onEnd(reason: string, complete: boolean): void
 }
 
+/** A frame is queued as its length, its parts, and optionally its `onCopied`. */
+type QueueItem = number | Uint8Array | (() => void)
+
 /**
  * Sends and receives frames over one long-lived libp2p stream. Frames sent in the same event-loop
  * turn share a write. Measured CPU cost: 500 to 2,000 µs for a new stream, 50 µs for a write, and 2
@@ -37,8 +40,7 @@ export class FrameStream {
   readonly #handlers: FrameStreamHandlers
   readonly #queuedBytesMax: number
   readonly #traffic: Traffic
-  /** Holds the length of each frame, followed by its parts. */
-  #queue: (number | Uint8Array)[] = []
+  #queue: QueueItem[] = []
   #queuedBytes = 0
   #scheduled = false
   #needsDrain = false
@@ -85,7 +87,7 @@ export class FrameStream {
    * Queues one frame made of `parts`, which must not change afterwards. Returns false and drops the
    * frame if the stream has ended or the queue is full.
    */
-  send(parts: readonly Uint8Array[]): boolean {
+  send(parts: readonly Uint8Array[], onCopied?: () => void): boolean {
     let length = 0
     for (const part of parts) length += part.length
     const waiting = this.queuedBytes
@@ -97,6 +99,7 @@ export class FrameStream {
     this.#traffic.bytesOut += 4 + length
     this.#queue.push(length)
     for (const part of parts) this.#queue.push(part)
+    if (onCopied !== undefined) this.#queue.push(onCopied)
     this.#queuedBytes += 4 + length
     this.#needsDrain ||= waiting + 4 + length >= DRAINED_BYTES
     this.#schedule()
@@ -249,17 +252,18 @@ export function runOrCrash(run: () => void): void {
  * Copies queue items into `buffer`, starting at `from`. A part that does not fit is replaced by its
  * rest. Returns the number of bytes and the index of the next item.
  */
-function join(queue: (number | Uint8Array)[], from: number, buffer: Uint8Array): [number, number] {
+function join(queue: QueueItem[], from: number, buffer: Uint8Array): [number, number] {
   let length = 0
   let to = from
   for (; to < queue.length; to++) {
-    const part = queue[to] as number | Uint8Array
+    const part = queue[to] as QueueItem
     const room = buffer.length - length
     if (typeof part === 'number') {
       if (room < 4) break
       putU32(buffer, length, part)
       length += 4
-    } else if (part.length <= room) {
+    } else if (typeof part === 'function') part()
+    else if (part.length <= room) {
       buffer.set(part, length)
       length += part.length
     } else {

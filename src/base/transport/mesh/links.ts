@@ -170,11 +170,16 @@ export class Links implements Transport {
     else void this.#dial(address)
   }
 
-  send(peer: PeerId, parts: readonly Uint8Array[], channel: Channel = 'main'): boolean {
+  send(
+    peer: PeerId,
+    parts: readonly Uint8Array[],
+    channel: Channel = 'main',
+    onCopied?: () => void
+  ): boolean {
     const link = this.#links.get(peer)
     const stream = channel === 'main' ? link?.main : link?.bulk
     if (stream === undefined) return false
-    const isQueued = stream.send(parts)
+    const isQueued = stream.send(parts, onCopied)
     if (!isQueued && this.#role === 'node') this.close(peer, QUEUE_FULL)
     return isQueued
   }

@@ -102,6 +102,8 @@ export class Call implements TimerEntry {
   plan: Plan | undefined
   /** Encoded once, so that every retry sends the same bytes, unless `waiter` withdraws it. */
   body: Uint8Array | undefined
+  /** The call has encoded `body` for one request over a link, whose reply ends its last use. */
+  ownsBody = false
   /** The session and sequence number. Set when a mutation is first sent. */
   ticket: Ticket | undefined
   copies: SentRequest[] = []

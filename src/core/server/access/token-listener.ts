@@ -78,9 +78,9 @@ export class TokenListener {
     return this.#byId.get(id)?.caller
   }
 
-  send(id: PeerId, parts: readonly Uint8Array[]): boolean {
-    const client = this.#byId.get(id)
-    return client !== undefined && this.#transport?.send(client.link.peer, parts) === true
+  send(id: PeerId, parts: readonly Uint8Array[], _?: unknown, onCopied?: () => void): boolean {
+    const peer = this.#byId.get(id)?.link.peer
+    return peer !== undefined && this.#transport?.send(peer, parts, 'main', onCopied) === true
   }
 
   queuedBytes(id: PeerId): number {

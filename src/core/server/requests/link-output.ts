@@ -1,4 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { freeBufferOf } from '../../../base/platform/large-buffers.ts'
 import {
   GUARANTEED_BYTES,
   type OutputAccount,
@@ -145,7 +146,9 @@ export class LinkOutput {
     if (link === undefined || bytes <= IMMEDIATE_BYTES_MAX || this.#mayOvertake(link, bytes)) {
       const isUrgent = link?.role === 'node' && bytes <= IMMEDIATE_BYTES_MAX
       const channel = isUrgent ? quickerChannel(this.#deps.transport, link.peer) : 'main'
-      this.#write(link, exchange.peer, this.#deps.encode(exchange, answer), channel)
+      const parts = this.#deps.encode(exchange, answer)
+      if (link?.channel === channel) this.#write(link, parts)
+      else this.#deps.transport.send(exchange.peer, parts, channel)
       return
     }
     const { budget } = this.#deps
@@ -241,7 +244,8 @@ export class LinkOutput {
       const next = link.small.shift() ?? link.large.shift()
       if (next === undefined) break
       next.reservation.release()
-      this.#write(link, peer, 'parts' in next ? next.parts : this.#encode(next), channel)
+      if ('parts' in next) this.#write(link, next.parts)
+      else this.#write(link, this.#encode(next), freeingOf(next))
     }
     budget.setBuffered(account, transport.queuedBytes(peer, channel))
     if (account.heldBytes > BACKLOG_BYTES_MAX) transport.close(peer, QUEUE_FULL)
@@ -253,16 +257,17 @@ export class LinkOutput {
     return this.#deps.encode(exchange, isLate ? lateAnswer(exchange) : answer)
   }
 
-  #write(
-    link: LinkState | undefined,
-    peer: PeerId,
-    parts: readonly Uint8Array[],
-    channel: Channel
-  ): void {
+  #write(link: LinkState, parts: readonly Uint8Array[], onCopied?: () => void): void {
+    const bytes = sizeOf(parts)
     // The result is false only if the link has ended, which tells the peer to retry.
-    const isSent = this.#deps.transport.send(peer, parts, channel)
-    if (isSent && link?.channel === channel) link.writtenBytes += sizeOf(parts)
+    if (this.#deps.transport.send(link.peer, parts, link.channel, onCopied))
+      link.writtenBytes += bytes
   }
+}
+
+/** The answer to a get has been encoded for this reply, or has arrived in a frame of its own. */
+function freeingOf({ exchange, answer: { body } }: QueuedReply): (() => void) | undefined {
+  return exchange.request.kind === 'get' ? () => freeBufferOf(body) : undefined
 }
 
 /** Writes are not repeatable, and neither are blocking Redis commands, which may pop a value. */

@@ -81,6 +81,11 @@ test('a frame is a plain Uint8Array that retains at most four times its size', (
   }
 })
 
+test('a large frame shares its buffer with no other', () => {
+  const [first, second] = read([framed(Buffer.alloc(16_384, 1), Buffer.alloc(16_384, 2))], 16_384)
+  expect(first?.buffer === second?.buffer).toBe(false)
+})
+
 test('a large frame in small chunks is copied only once', () => {
   // Copying on every chunk would move 40 GiB, and the test would time out.
   const stream = framed(new Uint8Array(9 * 1024 * 1024))
