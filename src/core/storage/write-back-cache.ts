@@ -205,7 +205,7 @@ export class WriteBackCache {
       writeInBackground: (batch, done) =>
         store.writeInBackground(this.keyIndex.withEntries(batch), done)
     })
-    this.keyIndex = new KeyIndex({ rows, values: store, queue: this.#queue, onFault })
+    this.keyIndex = new KeyIndex({ rows, room: store.room, queue: this.#queue, onFault })
     this.#directoryBudget = new DirectoryBudget(options.directoryBytes ?? DIRECTORY_BYTES)
     this.#nodeKeys = new NodeKeys({
       rows,

@@ -201,7 +201,6 @@ function drawTiny(random: Random): Partial<NodeLimits> {
     largeValueBytes: 12 + random.below(40),
     mediumValueBytes: 12 + random.below(20),
     locationCacheBytes: random.below(4_096),
-    locationMisses: 1 + random.fork('locations').below(8),
     valueFileBytes: 1_024 + random.below(8_192)
   }
 }

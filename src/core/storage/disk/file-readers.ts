@@ -1,24 +1,18 @@
 import fs from 'node:fs'
 import { allocateUninitialized } from '../../../base/platform/large-buffers.ts'
-import { Slab } from '../../../base/protocol/encoding/slab.ts'
 import { inReadThread, onBlockingRead } from './disk-waits.ts'
 import { isFileError } from './file-errors.ts'
 
 /** `readInto` checks at this interval that a file still exists. */
 const RECHECK_MS = 100
 
-/** The bytes of a prefetch up to this length are kept for its read, which saves a system call. */
-const KEPT = { lengthMax: 4 * 1024, bytesMax: 4 * 1024 * 1024, msMax: 1_000 }
-
-/** Takes the bytes of longer prefetches, which only fill the page cache. */
+/** Takes the bytes of prefetches, which only fill the page cache. */
 let discarded = new Uint8Array(0)
 
 interface OpenFile {
   readonly fd: number
   /** When the file was last known to have its name. */
   checkedAt: number
-  /** Prefetched bytes by their offset. Files that are prefetched never change such bytes. */
-  readonly kept: Map<number, Uint8Array>
 }
 
 /** Keeps files open for reading. Methods throw the errors of the file system. */
@@ -27,9 +21,6 @@ export class FileReaders {
   readonly #readersMax: number
   readonly #now: () => number
   readonly #files = new Map<string, OpenFile>()
-  readonly #slab = new Slab()
-  #keptBytes = 0
-  #keptSince = Number.NEGATIVE_INFINITY
   #isClosed = false
 
   /** `now` is `performance.now`, except in tests. */
@@ -51,13 +42,7 @@ export class FileReaders {
   readInto(name: string, offset: number, space: Uint8Array): Uint8Array {
     const startedAt = this.#now()
     if (startedAt - this.#open(name).checkedAt >= RECHECK_MS) this.#checkedSize(name)
-    const { fd, kept } = this.#open(name)
-    const known = startedAt - this.#keptSince < KEPT.msMax ? kept.get(offset) : undefined
-    if (known?.length === space.length) {
-      kept.delete(offset)
-      return known
-    }
-    const bytes = fill(space, fd, offset)
+    const bytes = fill(space, this.#open(name).fd, offset)
     onBlockingRead(startedAt)
     return bytes
   }
@@ -82,31 +67,13 @@ export class FileReaders {
       }
       try {
         if (this.#isClosed) return leave()
-        const file = this.#open(name)
-        const isKept = length <= KEPT.lengthMax
-        if (!isKept && discarded.length < length) discarded = new Uint8Array(length)
-        const bytes = isKept ? this.#slab.allocate(length) : discarded
-        fs.read(file.fd, bytes, 0, length, offset, (_, count) => {
-          if (isKept && count === length) this.#keep(file, offset, bytes)
-          end()
-        })
+        if (discarded.length < length) discarded = new Uint8Array(length)
+        fs.read(this.#open(name).fd, discarded, 0, length, offset, end)
       } catch (error) {
         if (!isFileError(error)) throw error
         setImmediate(end)
       }
     })
-  }
-
-  /** A prefetch is not always followed by its read, so all kept bytes are dropped now and then. */
-  #keep(file: OpenFile, offset: number, bytes: Uint8Array): void {
-    const now = this.#now()
-    if (this.#keptBytes >= KEPT.bytesMax || now - this.#keptSince >= KEPT.msMax) {
-      for (const { kept } of this.#files.values()) kept.clear()
-      this.#keptBytes = 0
-      this.#keptSince = now
-    }
-    this.#keptBytes += bytes.length
-    file.kept.set(offset, bytes)
   }
 
   /** Also drops the callbacks of prefetches. */
@@ -126,11 +93,7 @@ export class FileReaders {
     const files = this.#files
     const known = files.get(name)
     if (known !== undefined) return known
-    const file = {
-      fd: fs.openSync(this.#pathOf(name), 'r'),
-      checkedAt: this.#now(),
-      kept: new Map()
-    }
+    const file = { fd: fs.openSync(this.#pathOf(name), 'r'), checkedAt: this.#now() }
     if (files.size >= this.#readersMax) this.close(files.keys().next().value as string)
     files.set(name, file)
     return file

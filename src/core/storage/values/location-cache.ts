@@ -40,7 +40,7 @@ export interface LocationCacheOptions {
 
 /**
  * Remembers where the values of user keys are, in 12 bytes per key. A hit saves a lookup in
- * LevelDB, and with it the compactions that LevelDB starts for tables that many lookups pass.
+ * LevelDB. Writes and lookups fill it.
  *
  * An entry has only a hash of its key. It is the latest location of some key with that hash, as
  * long as `update` gets every write. So a reader must check the hash of the record that it finds.
@@ -61,10 +61,6 @@ export class LocationCache {
     return this.#bytes
   }
 
-  get evictions(): number {
-    return this.#evictions
-  }
-
   /** The share of its memory that is in use. It exceeds 1 once no table can grow. */
   get fill(): number {
     return (this.#bytes + BUCKET_BYTES) / this.#options.bytesMax
@@ -72,11 +68,6 @@ export class LocationCache {
 
   get tables(): ReadonlyMap<GroupId, GroupLocations> {
     return this.#groups
-  }
-
-  /** How many entries the table of `group` has room for. */
-  capacityOf(group: GroupId): number {
-    return (this.#groups.get(group)?.words.length ?? 0) / WORDS
   }
 
   find(key: Uint8Array): Location | undefined {
@@ -175,7 +166,7 @@ export class LocationCache {
 }
 
 /** A file with an outdated head has an earlier record of the key, whose hash is valid too. */
-export const isCacheable = ({ length, offset, shift }: Location): boolean =>
+const isCacheable = ({ length, offset, shift }: Location): boolean =>
   length <= LENGTH_MAX && offset <= OFFSET_MAX && shift === undefined
 
 const groupOf = (key: Uint8Array): GroupId => u32At(key, 1)

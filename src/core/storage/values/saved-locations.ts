@@ -1,6 +1,7 @@
 import { crc32 } from '../../../base/platform/crc32.ts'
 import { type Disk, DiskFault, type Done } from '../../../base/platform/disk.ts'
 import type { StateStore, StateWrite } from '../../../base/platform/state-store.ts'
+import { sumOf } from '../../../base/platform/sum.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { BACKOFF_MS_MAX } from '../../../base/protocol/timing.ts'
 import { META_KEY } from '../../state/rows/row-keys.ts'
@@ -48,8 +49,7 @@ interface SavedLocationsDeps {
 
 /**
  * Keeps a copy of the location cache in a file (location-file.ts), for the start after a stop or a
- * crash. Without it, the first access to each key is a lookup in LevelDB, and millions of those
- * make LevelDB compact all its tables.
+ * crash. Without it, the first access to each key is a lookup in LevelDB.
  *
  * An outdated location would return an outdated value. So each batch first appends its changes to
  * the file, and then stores the file's length and checksum. Appends are not synced: if a power
@@ -83,8 +83,7 @@ export class SavedLocations {
       this.#unlessRefused(() => disk.truncate(LOCATION_FILE, this.#valid.length))
   }
 
-  /** Call for a row whose location was loaded while nothing wrote. */
-  onRow(key: Uint8Array, row: Uint8Array | undefined): void {
+  #onRow(key: Uint8Array, row: Uint8Array | undefined): void {
     const group = groupOfStateKey(key)
     if (group === undefined) return
     if (this.#tables.get(group)?.table.generation !== generationOfStateKey(key)) return
@@ -97,7 +96,7 @@ export class SavedLocations {
   addRecord(batch: StateWrite[]): void {
     if (this.#valid !== NOTHING) {
       this.#dropUnused()
-      for (const { key, value } of batch) this.onRow(key, value)
+      for (const { key, value } of batch) this.#onRow(key, value)
       if (this.#pending !== undefined) this.#append()
     }
     if (this.#recorded === this.#valid) return
@@ -154,10 +153,12 @@ export class SavedLocations {
     return this.#deps.room.isAmple((1 + CHANGED_SHARE_MAX) * bytes - this.#valid.length)
   }
 
+  /** The locations that lookups have found are no changes, and show only as growth. */
   #mustBeginAgain(): boolean {
-    let changedBytes = this.#valid.length
-    for (const { bytes } of this.#tables.values()) changedBytes -= bytes
-    return changedBytes > CHANGED_SHARE_MAX * this.cache.bytes
+    const tables = [...this.#tables.values()]
+    const changedBytes = this.#valid.length - sumOf(tables, ({ bytes }) => bytes)
+    const grownBytes = sumOf(tables, ({ table, bytes }) => table.words.byteLength - bytes)
+    return Math.max(changedBytes, grownBytes) > CHANGED_SHARE_MAX * this.cache.bytes
   }
 
   #dropUnused(): void {

@@ -13,7 +13,7 @@ import {
 } from '../layout/reference.ts'
 import { subKeyOf, valueIndexKey } from '../layout/store-keys.ts'
 import type { ValueHead } from './head-cache.ts'
-import { isCacheable, type LocationCache } from './location-cache.ts'
+import type { LocationCache } from './location-cache.ts'
 import { correctedValue, isShort, readValue, transientSpace, valueFileName } from './value-files.ts'
 
 export interface SalvagedValue {
@@ -34,8 +34,6 @@ interface ValueReaderDeps {
   readonly rows: StateStore
   readonly disk: Disk
   readonly locations: LocationCache
-  /** Called for a lookup that a cached location would have saved. */
-  readonly onMiss: (key: Uint8Array) => void
   /** Called with StateDamaged for a value that is not intact. */
   readonly onFault: (fault: DiskFault) => void
 }
@@ -57,7 +55,6 @@ export class ValueReader {
     const row = this.#deps.rows.get(key)
     if (row === undefined || !isReference(row)) return row
     const reference = decodeReference(key, row)
-    if (reference && isCacheable(reference)) this.#deps.onMiss(key)
     if (reference !== undefined) this.#deps.locations.onRead(key, reference)
     return this.#follow(key, row)
   }
@@ -71,7 +68,6 @@ export class ValueReader {
     const row = this.#deps.rows.get(key)
     if (row === undefined || !isReference(row)) return row
     const reference = decodeReference(key, row)
-    if (reference && isCacheable(reference) && !this.hasLocation(key)) this.#deps.onMiss(key)
     if (reference === undefined) return this.#follow(key, row)
     const length = valueLengthOf(reference)
     const head = headOf(row).subarray(0, Math.min(length, VALUE_HEAD_BYTES))

@@ -54,31 +54,6 @@ test('a read into given space ends with the file, and notices its deletion after
   expect(() => readers.readInto('values', 0, space)).toThrow('ENOENT')
 })
 
-test('prefetched bytes serve one read, within a second and until the file is closed', async () => {
-  const file = path.join(root, 'prefetched')
-  let now = 0
-  const readers = new FileReaders(
-    () => file,
-    1,
-    () => now
-  )
-  const read = (length = 3) => utf8Text(readers.readInto('values', 0, new Uint8Array(length)))
-  const prefetchAndChange = async (): Promise<void> => {
-    fs.writeFileSync(file, 'old')
-    await new Promise<void>((done) => readers.prefetch('values', 0, 3, done))
-    fs.writeFileSync(file, 'new')
-  }
-  await prefetchAndChange()
-  expect([read(2), read(), read()]).toEqual(['ne', 'old', 'new'])
-  await prefetchAndChange()
-  now += 1_000
-  expect(read()).toBe('new')
-  await prefetchAndChange()
-  readers.close('values')
-  expect(read()).toBe('new')
-  readers.closeAll()
-})
-
 test('a fault names the action and keeps its cause', () => {
   const disk = openFiles(path.join(root, 'refusal'))
   const refused = (): Uint8Array => disk.read('none', 0, 1)

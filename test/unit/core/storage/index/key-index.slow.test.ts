@@ -200,7 +200,7 @@ test('a page of a damaged index is not used, also if a whole build overtakes its
   expect(harness.compared).toBe(1)
 })
 
-test('a store of version 4 is indexed and converted while it is written', () => {
+test('a store of version 4 is indexed while it is written', () => {
   const harness = new IndexHarness('upgrade')
   harness.base.writeAsVersion4(() => {
     for (let i = 0; i < 5_000; i++) harness.put(`${i}`, i % 2 === 0 ? 592 : 1)
@@ -218,7 +218,6 @@ test('a store of version 4 is indexed and converted while it is written', () => 
   }
   expect(harness.list()).toEqual([...harness.names].sort())
   expect(harness.base.store.all(INDEX)).toHaveLength(harness.names.size)
-  expect(harness.cache.values.fileBytes).toBe(2_500 * 600)
 })
 
 test('the index follows a snapshot, and forgets the state before it', () => {
@@ -306,7 +305,7 @@ test.each(['invalidate', 'checkBeforeNextStart'] as const)(
   }
 )
 
-test('a conversion that crashes again and again ends with every record and entry', () => {
+test('a build that crashes again and again ends with every record and entry', () => {
   const harness = new IndexHarness('crashes')
   const random = harness.base.sim.random.fork('test')
   const { restart } = withVerification(harness)

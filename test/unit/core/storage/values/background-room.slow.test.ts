@@ -120,16 +120,6 @@ test('a pass loses no value if its room is taken between the reads and the write
   node.expectRecords(1, 100)
 })
 
-test('a build of the key index moves no more values than leave the disk far from `low`', () => {
-  const node = new SmallDisk('build', 3_000, { isOfVersion4: true })
-  node.leaveFree(2_000 * RECORD_BYTES)
-  node.tickFor(1_000)
-  expect(node.base.cache.keyIndex.isComplete).toBe(true)
-  expect(node.fileBytes).toBeGreaterThan(500 * RECORD_BYTES)
-  expect(node.leastFreeBytes).toBeGreaterThan(900 * RECORD_BYTES)
-  node.expectRecords(0, 3_000)
-})
-
 test('a build waits while the disk is nearly `low`', () => {
   const node = new SmallDisk('step', 1_000, { isOfVersion4: true })
   node.leaveFree(1.5 * LOW_BYTES)

@@ -13,8 +13,7 @@ import { keyOf, SeparatedHarness } from './store-harness.ts'
 const limits = {
   ...VALUE_LIMITS,
   valueFileBytes: 10_000,
-  locationCacheBytes: 4_096,
-  locationMisses: 1
+  locationCacheBytes: 4_096
 }
 const KEY = keyOf('session')
 const VALUE = seededRandom('value').bytes(1_000)

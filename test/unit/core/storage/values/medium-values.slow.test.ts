@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { compareBytes, equalBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
 import { blockKey } from '../../../../../src/core/state/rows/row-keys.ts'
 import { StaleData } from '../../../../../src/core/storage/compaction/stale-data.ts'
 import { encodeReference } from '../../../../../src/core/storage/layout/reference.ts'
@@ -83,7 +83,7 @@ describe('medium values', () => {
   })
 
   test('a cold collection and busy callers share the disk, so that neither waits long', () => {
-    const large = { ...VALUE_LIMITS, valueFileBytes: 500_000, locationMisses: 1e9 }
+    const large = { ...VALUE_LIMITS, valueFileBytes: 500_000 }
     const harness = new SeparatedHarness('shared disk', { limits: large })
     put(harness, numbers(500), 'old')
     put(harness, numbers(250), 'new')
@@ -182,24 +182,6 @@ describe('live bytes', () => {
     harness.collect(500)
     expect(harness.store.garbageBytes).toBe(3 * value.length)
   })
-})
-
-test('after a crash, a few lookups load all locations, also beside writes', () => {
-  const harness = new SeparatedHarness('loading', {
-    limits: { ...VALUE_LIMITS, locationMisses: 2 }
-  })
-  const keys = numbers(5_000).map((i) => keyOf(`${i}`))
-  put(harness, numbers(keys.length), 'old')
-  harness.crash()
-  for (const key of keys.slice(0, 2)) harness.store.get(key)
-  harness.tick()
-  put(harness, numbers(1_000), 'new')
-  harness.collect(500)
-  const lookups = countLookups(harness)
-  const isRight = (key: Uint8Array, i: number): boolean =>
-    equalBytes(harness.store.get(key) as Uint8Array, recordOf(key, i < 1_000 ? 'new' : 'old'))
-  expect(keys.filter(isRight)).toHaveLength(keys.length)
-  expect(lookups()).toBeLessThan(10)
 })
 
 test('with too much garbage, a step moves as many values as a flush writes', () => {
@@ -306,26 +288,15 @@ function putKeys(harness: SeparatedHarness, keys: readonly Uint8Array[], length 
   harness.write(keys.map((key) => ({ key, value: recordOf(key, 'v', length), wasStored: false })))
 }
 
-test('locations are loaded although a move has touched the replaced generation', () => {
+test('lookups fill the cache although a move has touched the replaced generation', () => {
   const harness = new SeparatedHarness('generations', { limits: VALUE_LIMITS })
   const { reader } = harness.store
   const keys = keysIn(1, 200, 1)
   putKeys(harness, keys)
   harness.store.forgetLocations(1)
   putKeys(harness, keysIn(1, 1))
-  for (const key of keys) reader.getHead(key, () => true)
-  harness.collect(500)
+  for (const key of keys) reader.get(key)
   expect(keys.filter((key) => reader.hasLocation(key))).toHaveLength(keys.length)
-})
-
-test('values that are too large for the cache load no locations', () => {
-  const harness = new SeparatedHarness('large', { limits: VALUE_LIMITS })
-  putKeys(harness, keysIn(1, 10))
-  putKeys(harness, [keyOf('large')], 600_000)
-  harness.crash()
-  for (const _ of numbers(VALUE_LIMITS.locationMisses)) harness.store.get(keyOf('large'))
-  harness.collect(500)
-  expect(harness.store.locationBytes).toBe(0)
 })
 
 test.each([100, 992])('the live bytes of a record of %i cover all that it stores', (length) => {
@@ -335,33 +306,4 @@ test.each([100, 992])('the live bytes of a record of %i cover all that it stores
   expect(harness.store.storedBytesOf(subKeyOf(key), recordOf(key, 'v', length))).toBe(
     key.length + (harness.rows.get(key)?.length ?? 0) + harness.diskBytes
   )
-})
-
-test.each([
-  ['all locations that fit', 4_700, 2],
-  ['no further page once the cache is full', 1_000, 1]
-])('a load reads %s', (name, entries, pages) => {
-  const harness = new SeparatedHarness(name, {
-    limits: { ...VALUE_LIMITS, locationMisses: 1, locationCacheBytes: 12 * entries }
-  })
-  const keys = keysIn(1, 4_200).sort(compareBytes)
-  putKeys(harness, keys)
-  harness.crash()
-  harness.store.get(keys[0] as Uint8Array)
-  harness.collect(500)
-  const hasSecondPage = keys.slice(4_096).some((key) => harness.store.reader.hasLocation(key))
-  expect(1 + Number(hasSecondPage)).toBe(pages)
-})
-
-test('a few misses do not load a group whose locations are nearly all known', () => {
-  const harness = new SeparatedHarness('known', {
-    limits: { ...VALUE_LIMITS, locationMisses: 1 }
-  })
-  const keys = keysIn(1, 500)
-  putKeys(harness, keys.slice(0, 5))
-  harness.crash()
-  putKeys(harness, keys.slice(5))
-  for (const key of keys.slice(1, 5)) harness.store.get(key)
-  harness.collect(500)
-  expect(harness.store.reader.hasLocation(keys[0] as Uint8Array)).toBe(false)
 })

@@ -29,8 +29,7 @@ function saved(seed: string): SeparatedHarness {
   const limits = {
     ...VALUE_LIMITS,
     largeValueBytes: 512,
-    locationCacheBytes: 4_096,
-    locationMisses: 2
+    locationCacheBytes: 4_096
   }
   const harness = new SeparatedHarness(seed, { limits })
   harness.write([metaRow(1)])
@@ -83,14 +82,14 @@ test('a table that the cache has forgotten stays forgotten', () => {
   expect(lookupsAfterKill(harness, 'new')).toBe(COUNT)
 })
 
-test('locations that were loaded from the references are saved without a write', () => {
-  const harness = saved('loaded')
+test('most locations that lookups have found are saved without a write', () => {
+  const harness = saved('found')
   harness.store.forgetLocations(1)
-  for (const name of ['1', '2']) {
-    harness.get(name)
-    harness.collect(500)
+  for (const key of KEYS) {
+    harness.store.get(key)
+    harness.collect(100)
   }
-  expect(lookupsAfterKill(harness, 'old')).toBe(0)
+  expect(lookupsAfterKill(harness, 'old')).toBeLessThan(COUNT / 2)
 })
 
 test('the file stays near the size of the cache, and an idle store writes nothing', () => {
