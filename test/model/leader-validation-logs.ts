@@ -79,7 +79,10 @@ export class Logs {
     const { ring } = log
     const { checksRing, rangeNeedsItsPartitions } = this.#rules
     if (rangeNeedsItsPartitions && !keys.every((key) => serves(log, key))) return false
-    if (ring === undefined || stamp < ring.floor) return false
+    if (ring === undefined) return false
+    const { floor, followedSince: since } = ring
+    const isFollowed = since !== undefined && (since <= stamp || !this.#rules.followsOnlyLaterScans)
+    if (stamp < floor && !isFollowed) return false
     return !checksRing || !ring.writes.some((it) => it.stamp > stamp && keys.includes(it.key))
   }
 
@@ -216,7 +219,11 @@ export class Logs {
     const all = [...ring.writes, ...written.map((key) => ({ key, stamp }))]
     const lost = this.#rules.raisesFloorAtOverflow ? all.at(-RING_WRITES_MAX - 1) : undefined
     const floor = Math.max(ring.floor, lost?.stamp ?? 0)
-    return withLog(state, id, { ring: { floor, writes: all.slice(-RING_WRITES_MAX) } })
+    const isInScan = written.some((key) => this.#scenario.plans[0]?.scan?.includes(key))
+    const followedSince =
+      isInScan && this.#rules.writeEndsFollowing ? undefined : ring.followedSince
+    const writes = all.slice(-RING_WRITES_MAX)
+    return withLog(state, id, { ring: { floor, writes, followedSince } })
   }
 
   #split(state: State): State {
@@ -235,14 +242,22 @@ export class Logs {
     const keys = [...target.keys, ...source.keys].sort()
     const stamp = mergeAdoptsStamp ? Math.max(target.stamp, source.stamp) : target.stamp
     const merged: State = { ...state, logs: [{ ...target, keys, stamp }, newLog([], 0)] }
-    return raisesFloorAtMerge ? withFloor(merged, source.stamp) : merged
+    return raisesFloorAtMerge ? this.#withFloor(merged, source.stamp) : merged
   }
 
   #flush(state: State): State {
     const stored = { ...state.stored }
     for (const key of state.logs[0].keys) stored[key] = ABSENT
     const next = advanced({ ...state, stored }, 0)
-    return this.#rules.raisesFloorAtFlush ? withFloor(next, next.logs[0].stamp) : next
+    return this.#rules.raisesFloorAtFlush ? this.#withFloor(next, next.logs[0].stamp) : next
+  }
+
+  #withFloor(state: State, stamp: number): State {
+    const { ring } = state.logs[0]
+    if (ring === undefined) return state
+    const floor = Math.max(ring.floor, stamp)
+    const followedSince = this.#rules.floorEndsFollowing ? undefined : ring.followedSince
+    return withLog(state, 0, { ring: { ...ring, floor, followedSince } })
   }
 }
 
@@ -257,8 +272,3 @@ const hasUnknownKeys = ({ proposals }: Log): boolean => proposals.some((entry) =
 /** An entry gets the lowest stamp that it can, which is the hardest to tell from a read's. */
 const advanced = (state: State, id: LogId): State =>
   withLog(state, id, { stamp: state.logs[id].stamp + 1 })
-
-function withFloor(state: State, stamp: number): State {
-  const { ring } = state.logs[0]
-  return withLog(state, 0, { ring: ring && { ...ring, floor: Math.max(ring.floor, stamp) } })
-}

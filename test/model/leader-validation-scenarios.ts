@@ -20,6 +20,28 @@ export const SCENARIOS: Readonly<Record<string, Case>> = {
       'rangeFailsOnUnappliedWrite'
     ]
   },
+  'a scan that is repeated across an overflow and a split': {
+    logs: ONE_LOG,
+    plans: [{ scan: ['a', 'b'], puts: ['c'] }, { puts: ['b', 'c'] }],
+    events: ['split'],
+    splitsOff: ['b'],
+    remedy: 'rescan',
+    needs: ['comparesRescan']
+  },
+  'a followed scan beside writers that overflow the ring': {
+    logs: ONE_LOG,
+    plans: [{ scan: ['a'], puts: ['c'] }, { puts: ['a'] }, { puts: ['b'] }],
+    remedy: 'follow',
+    needs: ['followsOnlyLaterScans', 'writeEndsFollowing']
+  },
+  'a followed scan across a flush': {
+    logs: ONE_LOG,
+    present: ['a'],
+    plans: [{ scan: ['a'], puts: ['c'] }],
+    events: ['flush'],
+    remedy: 'follow',
+    needs: ['floorEndsFollowing']
+  },
   'write skew within one log': {
     logs: ONE_LOG,
     plans: [

@@ -18,6 +18,14 @@ export const RULES = {
   splitInheritsStamp: STALE_COMMIT,
   mergeAdoptsStamp: STALE_COMMIT,
 
+  /** A second scan lends its stamp only if it finds what the callback has seen. */
+  comparesRescan: STALE_COMMIT,
+  /** A followed span vouches below the floor, but only for the scans since it was followed. */
+  followsOnlyLaterScans: STALE_COMMIT,
+  writeEndsFollowing: STALE_COMMIT,
+  /** So do a flush and a merge, which change keys without a write in the ring. */
+  floorEndsFollowing: STALE_COMMIT,
+
   /** A leader validates only after it has applied the entries of earlier terms. */
   waitsUntilCurrent: STALE_COMMIT,
   /** A command is appended only in the term in which it was validated. */
@@ -98,6 +106,8 @@ export interface Scenario {
   /** They begin in this order, each at any time. */
   readonly events?: readonly Event[]
   readonly splitsOff?: Keys
+  /** What may help the first transaction, at any time, if it is older than the ring. */
+  readonly remedy?: 'rescan' | 'follow'
 }
 
 export const ABSENT = 0
@@ -125,6 +135,8 @@ export type Entry =
 export interface Ring {
   readonly floor: number
   readonly writes: readonly { readonly key: Key; readonly stamp: number }[]
+  /** The stamp since which the first transaction's scan has had no write. */
+  readonly followedSince?: number | undefined
 }
 
 export interface Log {
@@ -152,6 +164,8 @@ export interface Read {
 
 export interface Transaction {
   readonly reads: readonly Read[]
+  /** The scans of the callback, once `reads` has their repetitions. */
+  readonly replaced: readonly Read[]
   readonly outcome: 'pending' | 'committed' | 'aborted'
   /** The partitions that have a prepared part. */
   readonly held: Keys
@@ -190,6 +204,7 @@ export const newLog = (keys: Keys, stamp: number): Log => ({
 
 export const NEW_TRANSACTION: Transaction = {
   reads: [],
+  replaced: [],
   outcome: 'pending',
   held: [],
   isReportedAborted: false,
@@ -241,8 +256,10 @@ export function revisionSeen({ reads }: Transaction, key: Key): number | undefin
   return read?.seen[read.keys.indexOf(key)]
 }
 
-export const hasSeen = ({ reads }: Transaction, revisions: Revisions): boolean =>
-  reads.every(({ keys, seen }) => keys.every((key, i) => revisions[key] === seen[i]))
+export const hasSeen = ({ reads, replaced }: Transaction, revisions: Revisions): boolean =>
+  [...reads, ...replaced].every(({ keys, seen }) =>
+    keys.every((key, i) => revisions[key] === seen[i])
+  )
 
 /** The partition that gets a range's check, and stores its intent. */
 export const carrierOf = ({ keys }: Read): Key => keys[0] as Key

@@ -40,7 +40,7 @@ import {
  *
  * Raft is reduced to its promise: an entry is applied only behind the entries that preceded it at
  * its leader. The members of a round are consecutive entries. A transaction that is too old for the
- * ring aborts; `isolation.ts` checks the digests with which its client then commits.
+ * ring scans again, and its leader follows the span meanwhile. `isolation.ts` checks version 7.
  */
 
 type To = (label: string, next: State) => void
@@ -120,6 +120,11 @@ export class LeaderValidationModel implements Model<State> {
       const floor = this.#rules.raisesFloorAtStart ? stamp : 0
       to(`log ${id} begins a ring`, withLog(state, id, { ring: { floor, writes: [] } }))
     }
+    if (this.#scenario.remedy === 'follow' && ring && ring.followedSince === undefined)
+      to(
+        `log ${id} follows the scan`,
+        withLog(state, id, { ring: { ...ring, followedSince: stamp } })
+      )
     const target = state.logs[0]
     if (isReleased && ![...target.inherited, ...target.proposals].some((it) => it.type === 'adopt'))
       to('log 0 proposes to adopt', withProposal(state, 0, { type: 'adopt' }))
@@ -190,8 +195,20 @@ export class LeaderValidationModel implements Model<State> {
       if (!hasReturned(read))
         to(`T${t} reads ${read.keys[read.seen.length]}`, this.#readNext(state, t, i))
     if (unsent.gets.length + unsent.scan.length > 0 || !reads.every(hasReturned)) return
-    if (this.#isReadOnly(t)) this.#readOnlySteps(state, t, to)
+    if (this.#scenario.remedy === 'rescan' && t === 0) this.#rescan(state, to)
+    if (this.#rules.comparesRescan && !findsTheSame(transactionOf(state, t)))
+      to(`T${t} finds a difference`, ended(state, t, 'aborted'))
+    else if (this.#isReadOnly(t)) this.#readOnlySteps(state, t, to)
     else this.#commitSteps(state, t, to)
+  }
+
+  /** The earlier commit has been declined, so nothing of it is held or proposed. */
+  #rescan(state: State, to: To): void {
+    const { reads, replaced, held } = transactionOf(state, 0)
+    const entries = state.logs.flatMap(({ inherited, proposals }) => [...inherited, ...proposals])
+    if (replaced.length + held.length > 0 || entries.some((it) => 't' in it && it.t === 0)) return
+    const { scans = [], gets = [] } = Object.groupBy(reads, (it) => (it.isScan ? 'scans' : 'gets'))
+    to('T0 scans again', withTransaction(state, 0, { reads: gets, replaced: scans }))
   }
 
   /** Takes the log's stamp. A key with an obstacle is left to a later, plain get. */
@@ -317,6 +334,11 @@ export class LeaderValidationModel implements Model<State> {
     return withTransaction(state, t, { met: transactionOf(state, t).met.slice(1) })
   }
 }
+
+const findsTheSame = (transaction: Transaction): boolean =>
+  transaction.replaced.every(({ keys, seen }) =>
+    keys.every((key, i) => revisionSeen(transaction, key) === seen[i])
+  )
 
 const ended = (state: State, t: number, outcome: Transaction['outcome']): State =>
   withTransaction(state, t, { ...NEW_TRANSACTION, outcome })

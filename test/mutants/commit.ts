@@ -59,18 +59,6 @@ export const COMMIT_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
-    id: 'M20b',
-    description: 'a key created and deleted between two reads counts as unchanged',
-    detectedBy: 'test/unit/client/operations/transactions/consistent-get.test.ts',
-    edits: [
-      {
-        file: 'src/client/operations/transactions/read-checks.ts',
-        from: 'record === undefined && absentSince > applied',
-        to: 'record === undefined && absentSince < 0 && applied < 0'
-      }
-    ]
-  },
-  {
     id: 'M21',
     description: 'revisions are counted per key and restart after a delete',
     edits: [

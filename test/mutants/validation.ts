@@ -11,7 +11,7 @@ export const VALIDATION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/log/recent-writes.ts',
-        from: 'spans.oldestStamp < this.#floor ? undefined : false',
+        from: 'this.#areFollowed(spans, this.#floor) ? false : undefined',
         to: 'false'
       }
     ]
@@ -59,7 +59,7 @@ export const VALIDATION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/replication/writes/validation.ts',
-        from: '!writtenKeys.values().some((key) => spans.miss(key))',
+        from: '!writtenKeys.entries().some(isInRanges)',
         to: 'true'
       }
     ]
@@ -139,8 +139,8 @@ export const VALIDATION_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/state/two-phase-commit/transactions.ts',
-        from: 'groupsIn(range.partitions).length > 1',
-        to: 'groupsIn(range.partitions).length < 0'
+        from: 'isOfLog: isRangeOfLog(it)',
+        to: 'isOfLog: !isRangeOfLog'
       }
     ]
   },
@@ -165,6 +165,18 @@ export const VALIDATION_MUTANTS: readonly Mutant[] = [
         file: 'src/core/replication/multi-key-reads/log-read.ts',
         from: 'read?.isAhead === true',
         to: 'read?.isAhead === true && read.applied < 0'
+      }
+    ]
+  },
+  {
+    id: 'M9115',
+    description: 'a repeated scan ignores the revisions that the callback has seen',
+    detectedBy,
+    edits: [
+      {
+        file: 'src/client/transactions/transaction-scan.ts',
+        from: 'found.revision === seen?.revision',
+        to: 'seen !== undefined'
       }
     ]
   }

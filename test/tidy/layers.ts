@@ -194,7 +194,7 @@ export const PACKAGE_IMPORTERS: readonly (readonly [name: RegExp, importers: Reg
   [/^typebox\/schema$/, /^src\/interfaces\/http\/json-body\.ts$/],
   [/^pino$/, /^src\/(base\/platform|cli)\//],
   [/^@noble\/hashes\/legacy\.js$/, /^src\/interfaces\/redis\/scripting\/sha1\.ts$/],
-  [/^@noble\/hashes\/sha2\.js$/, /^src\/base\/protocol\/commit\/range-check\.ts$/],
+  [/^@noble\/hashes\/sha2\.js$/, /^src\/base\/protocol\/commit\/version-7-digest\.ts$/],
   [/^preact(\/hooks)?$/, /^src\/interfaces\/console\//],
   [/^react$/, /^src\/layers\/react\//],
   [/^qlobber$/, /^src\/layers\/aedes\//],

@@ -1,16 +1,18 @@
+import { probe } from '../../base/platform/code-probe.ts'
 import { spawn } from '../../base/platform/coroutine.ts'
 import { errorOf } from '../../base/protocol/errors.ts'
 import { resultOf } from '../calls/promises.ts'
-import { iterateScan } from '../keys/scan.ts'
+import { clusterMapOf, iterateScan } from '../keys/scan.ts'
 import type { CallContext } from '../operations/call-context.ts'
 import type { StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
 import { LogScan } from '../operations/transactions/log-scan.ts'
+import type { ReadCheck } from '../operations/transactions/read-checks.ts'
 import { mapWithLogReads, readAll } from '../operations/transactions/read-keys.ts'
 import type { TransactionRetries } from '../operations/transactions/transaction-retries.ts'
 import { nameOfKey, type ReadKey } from '../operations/transactions/transaction-steps.ts'
 import type { CallbackWork } from './callback-work.ts'
 import type { AttemptSource } from './transaction-attempt.ts'
-import type { TransactionScan } from './transaction-scan.ts'
+import { joinChecks, type Rescan, type TransactionScan } from './transaction-scan.ts'
 
 /**
  * What one attempt reads from the cluster. Each key is fetched only once, which is safe because the
@@ -58,15 +60,33 @@ export class ClusterSource implements AttemptSource {
   }
 
   async *scan(query: StreamQuery, scan: TransactionScan): AsyncGenerator<StreamEntry> {
+    const loop = this.#retryLoop
+    await resultOf(loop.beforeScan(scan))
+    const { map } = this.context
+    if (this.#scansByLog) scan.byLog ??= map && new LogScan(loop, map)
+    yield* this.#entriesOf(query, scan)
+  }
+
+  /**
+   * Scans again what an attempt has scanned, for leaders that no longer know what has happened
+   * since. Resolves with checks that have new stamps, or with undefined if it finds a difference.
+   */
+  async rescan(scans: readonly TransactionScan[]): Promise<readonly ReadCheck[] | undefined> {
+    probe('transactions: a transaction scans again for new stamps')
+    const read: Rescan = (query, scan) => {
+      scan.byLog ??= new LogScan(this.#retryLoop, clusterMapOf(this.context), 'partition')
+      return this.#entriesOf(query, scan)
+    }
+    return joinChecks(await Promise.all(scans.flatMap((scan) => scan.repeat(read))))
+  }
+
+  #entriesOf(query: StreamQuery, { byLog }: TransactionScan): AsyncGenerator<StreamEntry> {
     const { context, signal } = this
     const loop = this.#retryLoop
     const { timeoutMs } = loop.options
     const deadline = context.clock.monotonic() + loop.remainingMs
-    await resultOf(loop.beforeScan(scan))
-    if (this.#scansByLog) scan.byLog ??= context.map && new LogScan(loop, context.map)
-    const stored = { ...query, holder: loop.holder }
     const options = { timeoutMs, deadline, signal, decode: (entry: StreamEntry) => entry }
-    yield* iterateScan(scan.byLog?.context ?? context, stored, options)
+    return iterateScan(byLog?.context ?? context, { ...query, holder: loop.holder }, options)
   }
 
   #fetch(keys: readonly Uint8Array[], work: CallbackWork): Promise<void> {

@@ -26,7 +26,6 @@ import {
   type RunningCallback
 } from '../operations/callback-context.ts'
 import type { StreamEntry, StreamQuery } from '../operations/scans/scan.ts'
-import type { ReadCheck } from '../operations/transactions/read-checks.ts'
 import {
   type Condition,
   type KeyCondition,
@@ -266,16 +265,8 @@ export class Attempt implements RunningCallback {
     return this.#scans.some((scan) => scan.includes(key))
   }
 
-  /** They have stamps, unless one of the scans lacks them or `needsDigests`. */
-  scanChecks(needsDigests = false): readonly ReadCheck[] {
-    const stamped = needsDigests ? undefined : this.#scans.map((scan) => scan.stampedChecks())
-    if (stamped?.every((checks) => checks !== undefined)) return stamped.flat()
-    return this.#scans.flatMap((scan) => scan.digestChecks())
-  }
-
-  /** The number of range checks, if they have digests. */
-  get scannedRanges(): number {
-    return this.#scans.reduce((sum, scan) => sum + scan.rangeCount, 0)
+  get scans(): readonly TransactionScan[] {
+    return this.#scans
   }
 
   #countScanned(keys: number): void {

@@ -1,11 +1,8 @@
 import { indexOfFirst } from '../../base/platform/binary-search.ts'
-import { compareBytes, utf8 } from '../../base/protocol/bytes.ts'
-import {
-  type DigestRange,
-  type KeyRevision,
-  rangeDigest
-} from '../../base/protocol/commit/range-check.ts'
-import type { KeyCheck, WorkCheck } from '../../base/protocol/commit/transaction.ts'
+import { compareBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import type { KeyRevision } from '../../base/protocol/commit/range-check.ts'
+import type { KeyCheck } from '../../base/protocol/commit/transaction.ts'
+import { digestRange } from '../../base/protocol/commit/version-7-digest.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import { type KeySpan, keyAfter, prefixedSpan } from '../../base/protocol/reads/scan.ts'
@@ -16,7 +13,7 @@ import type { LogScan } from '../operations/transactions/log-scan.ts'
 import type { GroupSpan } from '../operations/transactions/pessimistic-locker.ts'
 import type { ReadCheck } from '../operations/transactions/read-checks.ts'
 import { groupOf } from '../routing/calls/transaction-plan.ts'
-import type { PendingWrites } from './pending-writes.ts'
+import { PendingWrites } from './pending-writes.ts'
 
 /** A place in the order of a scan. */
 type Position = Pick<StreamEntry, 'prefix' | 'key'>
@@ -33,6 +30,9 @@ interface ScanDeps {
   onAdvance(keys: number): void
 }
 
+/** Reads the entries of `scan`, and gives it stamps. */
+export type Rescan = (query: StreamQuery, scan: TransactionScan) => AsyncIterable<StreamEntry>
+
 /** Stands for the values that `keysOnly` omits, so that an increment can be applied to them. */
 const ZERO = utf8('0')
 
@@ -41,7 +41,7 @@ const ZERO = utf8('0')
  * and records what the callback has seen.
  */
 export class TransactionScan {
-  /** Set by the source of its entries, if that reads them by log. */
+  /** Set by the source of its entries, except in a cluster of version 7. */
   byLog: LogScan | undefined
   readonly #query: StreamQuery
   readonly #prefixes: readonly ScanPrefix[]
@@ -105,19 +105,38 @@ export class TransactionScan {
     this.#reached = 'end'
   }
 
-  /** The conditions under which the scan would return the same entries again. */
-  digestChecks(): readonly WorkCheck[] {
-    return [...this.#expiring, ...this.#covered().flatMap((one) => this.#digestsOf(...one))]
+  /** The conditions under which it would return the same entries again, unless it lacks a stamp. */
+  checks(): readonly ReadCheck[] | undefined {
+    const { byLog } = this
+    const ranges = this.#covered().map(([prefix, span]) =>
+      byLog ? byLog.checksOf(span, prefix.groups) : this.#version7Checks(prefix, span)
+    )
+    return joinChecks([this.#expiring, ...ranges])
   }
 
-  /** The same, with one range for each log. Undefined if the scan has no stamps. */
-  stampedChecks(): readonly ReadCheck[] | undefined {
-    const ranges = this.#covered().map(([{ groups }, span]) => this.byLog?.checksOf(span, groups))
-    return ranges.every((own) => own !== undefined) ? [this.#expiring, ...ranges].flat() : undefined
+  /** For each part that it has read: its checks with new stamps, or undefined if it has changed. */
+  repeat(read: Rescan): readonly Promise<readonly ReadCheck[] | undefined>[] {
+    return this.#covered().map(async ([prefix]) => {
+      // After an error of the callback, this scan may still advance.
+      const seen = [...(this.#seen.get(prefix) ?? [])]
+      const span = this.#coveredSpan(prefix) as KeySpan
+      const part = { prefixes: [prefix], span, keysOnly: true, limit: seen.length + 1 }
+      const again = new TransactionScan(
+        { ...this.#query, ...part },
+        new PendingWrites(),
+        this.#partitions
+      )
+      const deps = { read: (query: StreamQuery) => read(query, again), onAdvance: () => {} }
+      let count = 0
+      for await (const found of again.entries(deps, keyRevisionOf))
+        if (!isSame(found, seen[count++])) return undefined
+      return count === seen.length ? again.checks() : undefined
+    })
   }
 
-  get rangeCount(): number {
-    return this.#covered().reduce((sum, [{ groups }]) => sum + groups.length, 0)
+  /** The partitions that it has read, once for each prefix. */
+  get groups(): readonly GroupId[] {
+    return this.#covered().flatMap(([{ groups }]) => groups)
   }
 
   /** With a limit, reads on if the callback has deleted so many keys ahead that more are needed. */
@@ -183,7 +202,7 @@ export class TransactionScan {
   }
 
   #record(entry: StreamEntry): void {
-    const seen = { key: fullKeyOf(entry), revision: entry.revision }
+    const seen = keyRevisionOf(entry)
     this.#seen.get(entry.prefix)?.push(seen)
     if (entry.expiresInMs !== undefined || entry.isLeased)
       this.#expiring.push({ type: 'revision', ...seen })
@@ -198,15 +217,14 @@ export class TransactionScan {
     })
   }
 
-  #digestsOf(prefix: ScanPrefix, span: KeySpan): readonly DigestRange[] {
+  #version7Checks(prefix: ScanPrefix, span: KeySpan): readonly ReadCheck[] {
     const byGroup = Map.groupBy(
       this.#seen.get(prefix) ?? [],
       ({ key }): GroupId => groupOf(key, this.#partitions)
     )
     return prefix.groups.map((group) => {
       const entries = byGroup.get(group) ?? []
-      if (this.#query.reverse) entries.reverse()
-      return { type: 'range', ...span, group, count: entries.length, digest: rangeDigest(entries) }
+      return digestRange(span, group, this.#query.reverse ? entries.reverse() : entries)
     })
   }
 
@@ -229,3 +247,15 @@ export class TransactionScan {
     return (this.#query.reverse ? -1 : 1) * compareBytes(a.key, b.key) || rankOf(a) - rankOf(b)
   }
 }
+
+const keyRevisionOf = (entry: StreamEntry): KeyRevision => ({
+  key: fullKeyOf(entry),
+  revision: entry.revision
+})
+
+const isSame = (found: KeyRevision, seen: KeyRevision | undefined): boolean =>
+  found.revision === seen?.revision && equalBytes(found.key, seen.key)
+
+/** Undefined if any of them is. */
+export const joinChecks = (all: readonly (readonly ReadCheck[] | undefined)[]) =>
+  all.every((checks) => checks !== undefined) ? all.flat() : undefined

@@ -57,8 +57,7 @@ export class FollowerReads {
     if (view === undefined || record === 'leader') return responder.respond(replica.notLeader())
     probe('replication: a follower serves a strong read')
     const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
-    const absentSince = record === undefined ? view.absentSince(key) : 0
-    responder.respond(ok(view.applied, encodeRead(record, now, absentSince)))
+    responder.respond(ok(view.applied, encodeRead(record, now)))
   }
 
   /** Replies immediately. The reply's `waitMs` carries the staleness. */

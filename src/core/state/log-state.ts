@@ -442,7 +442,7 @@ export class LogState {
     this.#time = Math.max(this.#time, state.time)
     this.#stamp = Math.max(this.#stamp, state.stamps.applied)
     this.#states = this.#partitionSet = undefined
-    this.recentWrites?.raiseFloor(state.stamps.applied)
+    this.recentWrites?.onJoin(state.stamps.applied)
     state.transactions.joinLog(this.rangeIntents)
   }
 }

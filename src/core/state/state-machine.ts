@@ -163,7 +163,6 @@ export class StateMachine {
     this.barriers = new Barriers(backupRows, time)
     this.#keys = new Keys(this.backups, this.#hash, this.history, {
       count: meta?.keys ?? 0,
-      appliedIndex: meta?.index ?? 0,
       databases: meta?.databases
     })
     const chunkTables = { ...options, hash: this.#hash, keys: this.#keys, stamps }
@@ -372,15 +371,6 @@ export class StateMachine {
   /** Reads `key` at the group time. A key held by a prepared transaction does not expire. */
   read(key: Uint8Array): KeyRecord | undefined {
     return this.transactions.read(key, this.#time)
-  }
-
-  absentSince(key: Uint8Array): Index {
-    return this.#keys.creations.boundOf(key)
-  }
-
-  /** Tracks `key` individually, so that creating other keys does not raise `absentSince(key)`. */
-  trackAbsence(key: Uint8Array): void {
-    this.#keys.creations.track(key)
   }
 
   /** Defined only in the system group. Returns the same object until the map changes. */

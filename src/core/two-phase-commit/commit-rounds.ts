@@ -8,7 +8,7 @@ import type { Priority } from '../../base/protocol/commit/pessimistic-lock.ts'
 import { ROUND_WEIGHT_MAX, roundOf } from '../../base/protocol/commit/round.ts'
 import {
   isDigestRange,
-  isStampedRange,
+  isRangeOfLog,
   needsTwoPhases,
   type Part,
   type TransactionId
@@ -145,7 +145,7 @@ export class CommitRounds {
     const queued = queue.add(arrival, prepared)
     queued.callbacks.push(done)
     if (isOutdated || isSettled(anchor, command)) queued.refusal = 'blocked'
-    else if (prepared.some(this.#needsDigests)) queued.refusal = 'ended'
+    else if (prepared.some(this.#scansChangingLog)) queued.refusal = 'ended'
     if (needsTwoPhases(parts)) this.#deps.counts.started++
     if (prepared.length > 0) this.#deps.counts.twoPhase++
     this.#schedule(queue)
@@ -285,10 +285,10 @@ export class CommitRounds {
 
   /**
    * Each partition of a changing log gets its own PREPARE. A range of the whole log would then
-   * conflict with the writes of its own transaction.
+   * conflict with the writes of its own transaction, so the client must send one for each partition.
    */
-  readonly #needsDigests = ({ group, checks }: Part): boolean =>
-    checks.some(isStampedRange) && this.#logsOfGroups()[group] === undefined
+  readonly #scansChangingLog = ({ group, checks }: Part): boolean =>
+    checks.some(isRangeOfLog) && this.#logsOfGroups()[group] === undefined
 
   #streamOf(queue: RoundQueue, attempts: readonly Attempt[], isMixed: boolean): Stream {
     const name = `${queue.log}:${isMixed ? 'mixed' : logsOf(attempts)}`

@@ -10,7 +10,7 @@ import { mapWithLogReads } from '../../client/operations/transactions/read-keys.
 import { TransactionRetries } from '../../client/operations/transactions/transaction-retries.ts'
 import type { ReadKey, ReadSet } from '../../client/operations/transactions/transaction-steps.ts'
 import { PendingWrites } from '../../client/transactions/pending-writes.ts'
-import { TransactionScan } from '../../client/transactions/transaction-scan.ts'
+import { joinChecks, TransactionScan } from '../../client/transactions/transaction-scan.ts'
 import { readEntries } from './batched-reads.ts'
 import type { Store } from './catalogue.ts'
 import { BATCH_ROWS, type QueryReader, type Reader, readerOf, type ShardRange } from './reader.ts'
@@ -96,7 +96,8 @@ export class CheckedReads implements QueryReader {
     if (this.#hasChanged) return false
     if (this.#pages + this.#keys.size <= 1) return true
     this.#restartTimeout()
-    const scanned = this.#scans.flatMap((scan) => scan.stampedChecks() ?? scan.digestChecks())
+    const scanned = joinChecks(this.#scans.map((scan) => scan.checks()))
+    if (scanned === undefined) return false
     const check = checkSnapshot(this.#loop, { keys: this.#keys, scanned })
     const verdicts = await Promise.all([
       runOperation(check, this.#options.signal).then(({ verdict }) => verdict === 'current'),

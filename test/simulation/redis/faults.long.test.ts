@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { encodeCommand, type Operation } from '../../../src/base/protocol/commands/command.ts'
-import { rangeDigest } from '../../../src/base/protocol/commit/range-check.ts'
+import { rangeDigest } from '../../../src/base/protocol/commit/version-7-digest.ts'
 import { newCall } from '../../../src/client/redis/call.ts'
 import { decodeOutcomes, encodeProgram } from '../../../src/client/redis/messages.ts'
 import { DEFAULT_SETTINGS, withPlacement } from '../../../src/client/redis/settings.ts'

@@ -1,9 +1,12 @@
 import { describe, expect, test } from 'vitest'
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
+import { isStampedRange } from '../../../src/base/protocol/commit/transaction.ts'
 import { partitionSetOf } from '../../../src/base/protocol/keys/partition-set.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import { sectionOf } from '../../../src/base/protocol/redis/databases.ts'
 import type { KeyMesh, Tx } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
+import type { CallOf, CallOperation } from '../../../src/client/routing/calls/types.ts'
 import { objectionToRanges } from '../../../src/core/replication/writes/validation.ts'
 import {
   keyIn,
@@ -45,10 +48,28 @@ async function setLogs(program: Program, logs: number): Promise<void> {
     await program.runtime.sleep(50)
 }
 
+const overflow = ({ clients: [, writer] }: Program) =>
+  writer.batch(Array.from({ length: 200 }, (_, i) => ({ put: `z${i}`.padEnd(200, '.'), value: 1 })))
+
+/** Lists the client's commits, and sends each only when `before` has resolved. */
+function beforeEachCommit(kv: KeyMesh, before: (commit: CallOf<'transact'>) => Promise<unknown>) {
+  const { context } = internalsOf(kv, '')
+  const { call } = context
+  const commits: CallOf<'transact'>[] = []
+  const delayed: typeof call = (operation, options, done) => {
+    const sent = operation as CallOperation
+    if (sent.kind !== 'transact') return call(operation, options, done)
+    commits.push(sent)
+    void before(sent).then(() => call(operation, options, done))
+    return () => {}
+  }
+  Object.assign(context, { call: delayed })
+  return commits
+}
+
 const DISTURBANCES: Record<string, (program: Program, logs: number) => Promise<unknown>> = {
   nothing: () => Promise.resolve(),
-  'more writes than a leader remembers': ({ clients: [, writer] }) =>
-    writer.batch(Array.from({ length: 1_000 }, (_, i) => ({ put: `z${i}`, value: 1 }))),
+  'more writes than a leader remembers': overflow,
   'an election': async (program) => {
     for (const log of leadersOf(program)) log.stepDown()
     await program.runtime.sleep(3_000)
@@ -76,6 +97,62 @@ describe.each([1, 2])('with %i logs', (logs) => {
         tx.put(keyIn(0, 'count'), seen.at(-1))
       }, LONG)
       expect(seen).toEqual([0, 1])
+    })
+  })
+
+  test.each(['update', 'delete', 'insert'])(
+    'a repeated scan notices an earlier %s',
+    async (how) => {
+      await runProgram('rescan', options, async (program) => {
+        const [kv, writer] = program.clients
+        await writer.batch(['p/1', 'p/3', 'p/5'].map((put) => ({ put, value: 1 })))
+        const attempts = await kv.transaction(async (tx) => {
+          for await (const _ of tx.scan({ prefix: 'p/', reverse: true, limit: 2 })) tx.put('n', 1)
+          if (tx.attempt > 1) await writer.put('p/0', 'beyond the limit')
+          else if (how === 'delete') await writer.delete('p/3')
+          else await writer.put(how === 'update' ? 'p/5' : 'p/4', 2)
+          await overflow(program)
+          return tx.attempt
+        }, LONG)
+        expect(attempts).toBe(2)
+      })
+    }
+  )
+
+  test('an old scan commits, although the memory overflows before each commit', async () => {
+    await runProgram('overflows', options, async (program) => {
+      const [kv] = program.clients
+      const commits = beforeEachCommit(kv, () => overflow(program))
+      const attempts = await kv.transaction(async (tx) => {
+        tx.put('count', await countIn(tx, 'p/'))
+        return tx.attempt
+      }, LONG)
+      expect(attempts).toBe(1)
+      expect(commits.flatMap(({ checks }) => checks).every(isStampedRange)).toBe(true)
+    })
+  })
+
+  test('a write ends the following of a span', async () => {
+    await runProgram('followed', options, async (program) => {
+      const [kv, writer] = program.clients
+      const commits = beforeEachCommit(kv, async () => {
+        if (commits.length === 2)
+          for (let i = 0; i < PARTITIONS; i++) await writer.put(keyIn(i, 'p/'), 1)
+        await overflow(program)
+      })
+      await kv.transaction(async (tx) => tx.put('count', await countIn(tx, 'p/')), LONG)
+      expect(await writer.get('count')).toBe(PARTITIONS)
+    })
+  })
+
+  test('a scan under pessimistic locks is never too old', async () => {
+    await runProgram('locked', options, async (program) => {
+      const [kv, writer] = program.clients
+      const commits = beforeEachCommit(kv, async ({ priority }) => {
+        await (priority ? overflow(program) : writer.increment('p/busy'))
+      })
+      await kv.transaction(async (tx) => tx.put('count', await countIn(tx, 'p/')), LONG)
+      expect(commits.filter(({ priority }) => priority)).toHaveLength(1)
     })
   })
 
@@ -177,6 +254,54 @@ test('after a split, the old log does not confirm a scan of the partitions that 
       return [count, await tx.get(keyIn(3, 'count'))]
     }, LONG)
     expect(seen).toEqual([1, 1])
+  }))
+
+test('transactions that scan and write in all partitions commit while logs split and merge', () =>
+  runProgram('changing', { logs: 2, changesLogs: true }, async (program) => {
+    const [kv] = program.clients
+    const commits = beforeEachCommit(kv, () => Promise.resolve())
+    let isChanging = true
+    const change = async (): Promise<void> => {
+      for (const logs of [PARTITIONS, 2, PARTITIONS, 2]) await setLogs(program, logs)
+      isChanging = false
+    }
+    const changed = change()
+    for (let round = 1; isChanging; round++) {
+      const seen = await kv.transaction(async (tx) => {
+        let sum = 0
+        for await (const { value } of tx.scan<number>({ prefix: 'p/' })) sum += value
+        for (let i = 0; i < PARTITIONS; i++) tx.put(keyIn(i, 'p/'), round)
+        return sum
+      })
+      expect(seen).toBe(PARTITIONS * (round - 1))
+    }
+    await changed
+    expect(commits.flatMap(({ checks }) => checks).every(isStampedRange)).toBe(true)
+  }))
+
+test('a range of one partition passes the prepared writes of the others in its log', () =>
+  runProgram('own intents', { logs: 2 }, async (program) => {
+    const { clients, cluster, runtime } = program
+    for (const { disk } of cluster.nodes) disk.syncDelayMs = 200
+    const [first, second] = leadersOf(program).filter(({ group }) => group > 0)
+    const groups = [first, second].map((log) => log?.states.groups[0] ?? expect.unreachable())
+    const written = clients[0].batch(
+      groups.map((group) => ({ put: keyIn(group - 1, 'p/'), value: 1 }))
+    )
+    const objections = new Set<string>()
+    for (let ms = 0; ms < 700; ms += 10) {
+      for (const log of [first, second].filter((one) => one !== undefined)) {
+        const { stamp } = log.states
+        const verdicts = log.states.groups.map((group) => {
+          const range = { ...spanOfPrefix(utf8('p/')), partitions: partitionSetOf([group]), stamp }
+          return objectionToRanges(log, [{ type: 'range', ...range }], undefined) ?? 'none'
+        })
+        objections.add(verdicts.join())
+      }
+      await runtime.sleep(10)
+    }
+    await written
+    expect([...objections].sort()).toEqual(['blocked,none', 'moved,none', 'none,none'])
   }))
 
 test('a leader vouches only for the partitions of its log', () =>

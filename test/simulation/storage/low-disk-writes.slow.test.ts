@@ -57,6 +57,17 @@ test.each(LOG_COUNTS)('keys are deleted and renewed, with %i logs', async (logs)
   })
 })
 
+test.each(LOG_COUNTS)('version 7 commits its reads on a low disk, with %i logs', (logs) =>
+  runProgram('reads', { ...ONE_NODE, logs, version: 7 }, async (program) => {
+    const [kv] = program.clients
+    const keys = [keyIn(0, 'k'), keyIn(1, 'k'), keyIn(2, 'k')]
+    for (const key of keys.slice(1)) await kv.put(key, 1)
+    await makeLow(program)
+    expect(await kv.getMany(keys)).toEqual([undefined, 1, 1])
+    expect(await kv.transaction((tx) => tx.getMany(keys))).toEqual([undefined, 1, 1])
+  })
+)
+
 test('a low leader holds no write for a follower that cannot catch up', async () => {
   await runProgram('hung follower', { nodes: 3, partitions: 1 }, async (program) => {
     const { clients, cluster, runtime } = program

@@ -1,6 +1,6 @@
 import { utf8 } from '../../../src/base/protocol/bytes.ts'
-import { rangeDigest } from '../../../src/base/protocol/commit/range-check.ts'
 import type { Work, WorkCheck } from '../../../src/base/protocol/commit/transaction.ts'
+import { rangeDigest } from '../../../src/base/protocol/commit/version-7-digest.ts'
 import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import { keyAfter } from '../../../src/base/protocol/reads/scan.ts'
 import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'

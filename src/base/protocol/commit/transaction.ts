@@ -18,7 +18,7 @@ import { ifTag, struct } from '../encoding/struct.ts'
 import { type UnionOf, variant } from '../encoding/union.ts'
 import { type GroupId, HEX_ID } from '../ids.ts'
 import { DATA_CODEC, type DataOperation, readKey } from '../keys/operation.ts'
-import { hasPartition } from '../keys/partition-set.ts'
+import { groupsIn, hasPartition } from '../keys/partition-set.ts'
 import { hashedPart } from '../keys/partitioning.ts'
 import {
   FORGET_BATCH_MAX,
@@ -94,6 +94,9 @@ export type WorkCheck = Check | RangeCheck
 export const isRangeCheck = (check: WorkCheck): check is RangeCheck => check.type === 'range'
 export const isStampedRange = (check: WorkCheck): check is StampedRange =>
   check.type === 'range' && 'stamp' in check
+/** Its range intent keeps writers out of all partitions of the log. */
+export const isRangeOfLog = (check: WorkCheck): boolean =>
+  isStampedRange(check) && groupsIn(check.partitions).length > 1
 export const isDigestRange = (check: WorkCheck): check is DigestRange =>
   check.type === 'range' && 'digest' in check
 

@@ -41,7 +41,7 @@ export const SCAN_REQUEST = struct(
      * sweep, and without the writes of unresolved transactions. `expiresInMs` is then meaningless.
      */
     isRaw: ifBit(RAW, mark),
-    /** In a span of one key, lowers `applied` in the reply to the key's `absentSince`. */
+    /** Version 7: in a span of one watched key, lowers `applied` in the reply to its `absentSince`. */
     asksForCreation: ifBit(CREATION, mark),
     /** Lets the node leave the records unread. The entries then have the revision 0, and no TTL. */
     areKeysEnough: ifBit(KEYS_ENOUGH, mark),

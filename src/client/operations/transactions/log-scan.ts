@@ -22,11 +22,15 @@ export class LogScan {
   readonly context: ScanContext
   readonly #loop: TransactionRetries
   readonly #map: ClusterMap
+  /** The log of each group. A group without one is read by itself. */
+  readonly #logs: readonly LogId[]
   readonly #origins = new Map<LogId, Origin>()
   /** Whether a partition was no longer in its log, so that no stamp covers its page. */
   #hasMoved = false
 
-  constructor(loop: TransactionRetries, map: ClusterMap) {
+  /** A scan `by` partition costs more, but also works while the map has the logs wrong. */
+  constructor(loop: TransactionRetries, map: ClusterMap, by: 'log' | 'partition' = 'log') {
+    this.#logs = by === 'log' ? logsOfGroups(map) : []
     this.#loop = loop
     this.#map = map
     const { clock, timers } = loop.context
@@ -40,7 +44,7 @@ export class LogScan {
     this.context = { clock, timers, call, merging: { clock, timers, call, mergeableGroups } }
   }
 
-  /** The checks for a span that has been read in `groups`. Undefined if it needs digests. */
+  /** The checks for a span that has been read in `groups`. Undefined if a stamp is missing. */
   checksOf(span: KeySpan, groups: readonly GroupId[]): readonly ReadCheck[] | undefined {
     if (this.#hasMoved) return undefined
     const checks: ReadCheck[] = []
@@ -54,8 +58,7 @@ export class LogScan {
   }
 
   #byLog(groups: readonly GroupId[]): ReadonlyMap<LogId, readonly GroupId[]> {
-    const logs = logsOfGroups(this.#map)
-    return Map.groupBy(groups, (group) => logs[group] ?? group)
+    return Map.groupBy(groups, (group) => this.#logs[group] ?? group)
   }
 
   #setsOf(groups: readonly GroupId[]): MergedSet[] {
@@ -75,7 +78,7 @@ export class LogScan {
     const groups = isMerged ? operation.groups : [{ group: operation.group, applied: 0 }]
     const partitions = partitionSetOf(groups.map(({ group }) => group))
     const group = groups[0]?.group as GroupId
-    const log = logsOfGroups(this.#map)[group] ?? group
+    const log = this.#logs[group] ?? group
     const share = isMerged ? operation.share : scan.entriesMax
     const part = yield* this.#loop.logs.read(log, group, { scans: [{ partitions, share, scan }] })
     if (!part.ok) return part
@@ -99,8 +102,8 @@ export class LogScan {
 
   #note(log: LogId, origin: Origin): void {
     const known = this.#origins.get(log) ?? origin
-    this.#hasMoved ||= !equalBytes(known.partitions, origin.partitions)
-    const isExact = known.isExact && origin.isExact && known.stamp === origin.stamp
+    const isSame = known.stamp === origin.stamp && equalBytes(known.partitions, origin.partitions)
+    const isExact = known.isExact && origin.isExact && isSame
     this.#origins.set(log, { ...origin, stamp: Math.min(known.stamp, origin.stamp), isExact })
   }
 }

@@ -4,7 +4,7 @@ import { equalBytes } from '../../../base/protocol/bytes.ts'
 import { logsOfGroups } from '../../../base/protocol/cluster/log-placement.ts'
 import type { ClusterMap } from '../../../base/protocol/cluster/map.ts'
 import type { Verdict } from '../../../base/protocol/commit/log-read.ts'
-import { rangeCheckSize } from '../../../base/protocol/commit/range-check.ts'
+import { absenceCheck, rangeCheckSize } from '../../../base/protocol/commit/range-check.ts'
 import {
   isDigestRange,
   isStampedRange,
@@ -12,15 +12,10 @@ import {
 } from '../../../base/protocol/commit/transaction.ts'
 import type { OrFailure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
-import {
-  groupsIn,
-  hasPartition,
-  partitionSetOf
-} from '../../../base/protocol/keys/partition-set.ts'
-import { keyAfter } from '../../../base/protocol/reads/scan.ts'
+import { groupsIn, hasPartition } from '../../../base/protocol/keys/partition-set.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import { inRequests, type Origin } from './log-reads.ts'
-import { mapWithLogReads, readAll } from './read-keys.ts'
+import { mapWithLogReads } from './read-keys.ts'
 import type { TransactionRetries } from './transaction-retries.ts'
 import type { ReadKey, ReadSet } from './transaction-steps.ts'
 
@@ -64,9 +59,18 @@ function latestOf(reads: readonly (ReadKey | ReadCheck)[]): number | undefined {
 /** Whether nothing has changed since it was read. It asks each log once, and stores nothing. */
 export function* checkReads(loop: TransactionRetries, { keys, scanned }: Reads): Judged {
   const map = mapWithLogReads(loop.context)
-  if (scanned.some(isDigestRange)) return { ok: true, verdict: 'unknown' }
-  if (map === undefined) return yield* readAgain(loop, keys)
-  const checks = [...keys.values().flatMap(checksOfKey), ...scanned]
+  if (keys.size + scanned.length === 0) return { ok: true, verdict: 'current' }
+  // The leaders of version 7 check only the reads of a commit.
+  if (map === undefined || scanned.some(isDigestRange)) return { ok: true, verdict: 'unknown' }
+  return yield* askLeaders(loop, map, [...keys.values().flatMap(checksOfKey), ...scanned])
+}
+
+/** The checks must be revisions and stamped ranges. */
+export function* askLeaders(
+  loop: TransactionRetries,
+  map: ClusterMap,
+  checks: readonly WorkCheck[]
+): Judged {
   const logs = logsOfGroups(map)
   const byLog = Map.groupBy(checks, (check) => logs[groupOfCheck(check, map)])
   const requests = [...byLog.values()].flatMap((own) => inRequests(own, sizeOf))
@@ -79,13 +83,11 @@ export function* checkReads(loop: TransactionRetries, { keys, scanned }: Reads):
   return objection ?? { ok: true, verdict: 'current' }
 }
 
-/** An absent key has no revision, so only a range shows that it was not created and deleted. */
 function checksOfKey({ key, record, group, origin }: ReadKey): readonly WorkCheck[] {
   const check = { type: 'revision', key, revision: record?.revision ?? 0 } as const
   if (record !== undefined) return [check]
   const stamp = origin && hasPartition(origin.partitions, group) ? origin.stamp : 0
-  const partitions = partitionSetOf([group])
-  return [check, { type: 'range', start: key, end: keyAfter(key), partitions, stamp }]
+  return [check, absenceCheck(key, group, stamp)]
 }
 
 function groupOfCheck(check: WorkCheck, { settings }: ClusterMap): GroupId {
@@ -95,35 +97,3 @@ function groupOfCheck(check: WorkCheck, { settings }: ClusterMap): GroupId {
 
 const sizeOf = (check: WorkCheck): number =>
   check.type === 'range' ? rangeCheckSize(check) : check.key.length
-
-/** For a cluster of version 7, whose leaders check no reads. */
-function* readAgain(loop: TransactionRetries, first: ReadSet): Judged {
-  const keys = Array.from(first.values(), ({ key }) => key)
-  const second = yield* readAll(loop, { keys, consistency: 'strong' })
-  if (!second.ok) return second
-  if (!hasSameRevisions(first, second.reads)) return { ok: true, verdict: 'moved' }
-  return { ok: true, verdict: isUnchanged(first, second.reads) ? 'current' : 'unknown' }
-}
-
-/**
- * Whether no key changed between two rounds of reads. Revisions never repeat, so comparing them
- * suffices for existing keys. A missing key must have been absent since the first round.
- */
-function isUnchanged(first: ReadSet, second: ReadSet): boolean {
-  for (const [name, { record, applied }] of first) {
-    const { absentSince = Number.POSITIVE_INFINITY } = second.get(name) ?? {}
-    if (record === undefined && absentSince > applied) return false
-  }
-  return hasSameRevisions(first, second)
-}
-
-/**
- * Whether each key has the same revision in both read sets. Unlike `isUnchanged`, does not detect a
- * key that was created and deleted between the reads.
- */
-export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
-  return [...first].every(([name, { record }]) => {
-    const now = second.get(name)
-    return now !== undefined && now.record?.revision === record?.revision
-  })
-}

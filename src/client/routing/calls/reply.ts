@@ -81,7 +81,7 @@ export function readGet({ reply, route, call }: Answer): CallOutcome<'get'> {
   const { applied, body, waitMs } = reply
   const { group } = route
   const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
-  const { record, observedExpiry, absentSince } = decodeRead(body)
+  const { record, observedExpiry } = decodeRead(body)
   const observed = observedExpiryOf(call, route)
   const isExpired =
     record !== undefined && observed !== undefined && isKnownExpired(record, observed)
@@ -93,8 +93,7 @@ export function readGet({ reply, route, call }: Answer): CallOutcome<'get'> {
     group,
     applied,
     observedExpiry,
-    stalenessMs,
-    absentSince
+    stalenessMs
   }
 }
 

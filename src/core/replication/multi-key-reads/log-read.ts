@@ -107,6 +107,12 @@ export class LogReader {
     const { scans } = this.#request
     const { stamp, partitionSet } = log.states
     const reads = this.#readKeys()
+    // A commit that is too old would end the pessimistic locks, and so the transaction's turn.
+    if (this.#responder.holder !== undefined && log.isLeader)
+      log.recentWrites().follow(
+        scans.map(({ scan }) => scan),
+        stamp
+      )
     const pages: (ScanPage | undefined)[] = scans.map(() => undefined)
     const scanned = new Set<Replica>()
     let bytes = 0

@@ -98,8 +98,8 @@ export function markOf(lease: number | undefined, { marksLeases }: ScanRequest):
 }
 
 /** The index for the reply to a page that was read at `applied`. */
-export function replyIndexOf({ state }: Replica, request: ScanRequest, applied: number): number {
+export function replyIndexOf({ log }: Replica, request: ScanRequest, applied: number): number {
   const { asksForCreation, start, end } = request
   const isOneKey = asksForCreation && end !== undefined && equalBytes(end, keyAfter(start))
-  return isOneKey ? state.absentSince(start) : applied
+  return (isOneKey ? log.states.recentWrites?.absentSince(start) : undefined) ?? applied
 }

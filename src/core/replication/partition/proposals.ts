@@ -47,21 +47,21 @@ export class Proposal {
   /** The callers without a command, which only need the entry's time. They come last. */
   readonly #timeItems: Item[] = []
   /** Those of the first `count` items. */
-  #written: { count: number; keys: Set<string> | undefined } | undefined
+  #written: { count: number; keys: Map<string, Uint8Array> | undefined } | undefined
 
   constructor(term: Term) {
     this.term = term
   }
 
   /** The keys that the commands may change, by `keyText`. Undefined if they may change any. */
-  get writtenKeys(): ReadonlySet<string> | undefined {
-    this.#written ??= { count: 0, keys: new Set() }
+  get writtenKeys(): ReadonlyMap<string, Uint8Array> | undefined {
+    this.#written ??= { count: 0, keys: new Map() }
     const written = this.#written
     for (; written.keys && written.count < this.#items.length; written.count++) {
       const { write } = this.#items[written.count] as Item
       const own = writtenKeysOf((write as Write).command.operation)
       if (own === undefined) written.keys = undefined
-      else for (const { key } of own) written.keys.add(keyText(key))
+      else for (const { key } of own) written.keys.set(keyText(key), key)
     }
     return written.keys
   }

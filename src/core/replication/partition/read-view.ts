@@ -6,6 +6,7 @@ import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import { sectionOfKey } from '../../../base/protocol/redis/databases.ts'
 import type { PageSet } from '../../../base/protocol/redis/pages.ts'
 import type { Index } from '../../raft/types.ts'
+import type { LogState } from '../../state/log-state.ts'
 import { resultUnlessDamaged, StateDamaged } from '../../state/rows/damage.ts'
 import { DATA_PREFIX, dataLookup, userKeyOf } from '../../state/rows/row-keys.ts'
 import type { UsedRow } from '../../state/rows/rows.ts'
@@ -72,7 +73,7 @@ export interface ReadView extends PeekView {
    * `Request.holder` for `holder`.
    */
   get(key: Uint8Array, holder?: number): KeyRecord | undefined | ReadObstacle
-  /** An index since which an absent key has not existed. */
+  /** An index since which an absent key has not existed. It is `applied` unless the key is watched. */
   absentSince(key: Uint8Array): Index
   /** One page of a large Redis value. */
   page(pageSet: PageSet, number: number): Uint8Array | undefined
@@ -100,6 +101,7 @@ export interface ViewDeps {
 
 interface ViewedReplica {
   readonly group: GroupId
+  readonly log: { readonly states: Pick<LogState, 'recentWrites'> }
   readonly state: StateMachine
   readonly clock: GroupClock
   readonly damage: string | undefined
@@ -176,7 +178,7 @@ export class PartitionView implements ReadView {
   }
 
   absentSince(key: Uint8Array): Index {
-    return this.#replica.state.absentSince(key)
+    return this.#replica.log.states.recentWrites?.absentSince(key) ?? this.applied
   }
 
   page(pageSet: PageSet, number: number): Uint8Array | undefined {

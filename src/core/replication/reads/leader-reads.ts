@@ -30,14 +30,10 @@ interface LeaderReplica extends ReplicaPort {
   awaitView(request: HeldRequest): void
 }
 
-/**
- * The values of `applied` and `absentSince` when `key` was read. They are saved because the state
- * may advance while the read waits for a transaction's status.
- */
+/** `applied` is saved because the state may advance while the read waits for a transaction's status. */
 interface ReadSource {
   readonly key: Uint8Array
   readonly applied: Index
-  readonly absentSince: Index
 }
 
 interface KeyResponder extends Responder {
@@ -125,8 +121,7 @@ export class LeaderReads {
     const { holder } = responder
     if (holder !== undefined) this.#replica.log.pessimisticLocks.beforeRead(key, holder)
     const read = view.get(key, holder)
-    const absentSince = read === undefined || isObstacle(read) ? view.absentSince(key) : 0
-    const source = { key, applied: view.applied, absentSince }
+    const source = { key, applied: view.applied }
     if (!isObstacle(read)) return this.#respond(read, source, responder)
     const retry = (): void => this.get(key, responder)
     if (read.type !== 'intent') return this.waitFor(read, responder, retry)
@@ -144,7 +139,7 @@ export class LeaderReads {
     }
     if (record?.expiresAt === undefined || now < record.expiresAt) {
       responder.onRecord?.(record)
-      responder.respond(ok(source.applied, encodeRead(record, now, source.absentSince)))
+      responder.respond(ok(source.applied, encodeRead(record, now)))
       return
     }
     this.#expire(source.key, responder)
@@ -184,7 +179,7 @@ export class LeaderReads {
     else if (state.transactions.holderOf(key) !== undefined) this.#expire(key, responder)
     else {
       responder.onRecord?.(read)
-      responder.respond(ok(view.applied, encodeRead(read, state.time, view.absentSince(key))))
+      responder.respond(ok(view.applied, encodeRead(read, state.time)))
     }
   }
 }

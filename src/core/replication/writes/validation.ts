@@ -33,11 +33,12 @@ export interface ValidatingLog extends LogPort {
   /** In the order of the log, with the one that is still collecting commands. */
   readonly unapplied: readonly Proposal[]
   get(group: GroupId): { tryRead(): ReadView | undefined } | undefined
+  replicaOf(key: Uint8Array): { readonly group: GroupId } | undefined
   /** Begins to record them if necessary. Requires: the replica leads. */
   recentWrites(): RecentWrites
 }
 
-/** `ended` means that the leader cannot tell. The client then commits with digests. */
+/** `ended` means that the leader cannot tell. The client then scans again. */
 type Objection = 'moved' | 'blocked' | 'guarded' | 'ended'
 
 const NONE = [] as const
@@ -57,11 +58,12 @@ export function objectionOfApplied(
 ): Objection | undefined {
   const { states } = log
   const isHere = ({ partitions }: StampedRange) => includesAll(states.partitionSet, partitions)
-  const hasChanged =
-    log.isCurrent && !states.release && ranges.every(isHere)
-      ? log.recentWrites().hasChanged(spans)
-      : undefined
-  if (hasChanged === undefined) probe('replication: a scan is older than the recent writes')
+  if (!log.isCurrent || states.release || !ranges.every(isHere)) return 'ended'
+  const hasChanged = log.recentWrites().hasChanged(spans)
+  if (hasChanged === undefined) {
+    probe('replication: a scan is older than the recent writes')
+    log.recentWrites().follow(ranges, states.stamp)
+  }
   if (hasChanged !== false) return hasChanged ? 'moved' : 'ended'
   const isChunked = ({ group }: StateMachine) =>
     log.get(group)?.tryRead() === undefined && isScanned(ranges, group)
@@ -96,20 +98,24 @@ export function objectionToRanges(
     isScanned(ranges, group) &&
     barriers.blockerOf(access, log.clock.peek())
   if (log.states.partitions.some(isBarred)) return 'guarded'
+  // While a log splits or merges, the transaction itself may have prepared in its other partitions.
+  const isInRanges = ([name, key]: readonly [string, Uint8Array]): boolean =>
+    spans.miss(name) && isScanned(ranges, log.replicaOf(key)?.group)
   for (const { writtenKeys } of log.unapplied) {
     if (writtenKeys === undefined) return 'blocked'
-    if (!writtenKeys.values().some((key) => spans.miss(key))) continue
+    if (!writtenKeys.entries().some(isInRanges)) continue
     probe('replication: a scan conflicts with an unapplied write')
     return 'moved'
   }
   const isOvertaken = earlier.some(({ writes }) =>
     writes.some(({ key }) => spans.miss(keyText(key)))
   )
-  return isOvertaken || writersIn(log, spans).length > 0 ? 'blocked' : undefined
+  const isHeld = writersIn(log, spans).some(([group]) => isScanned(ranges, group))
+  return isOvertaken || isHeld ? 'blocked' : undefined
 }
 
-const isScanned = (ranges: readonly StampedRange[], group: GroupId): boolean =>
-  ranges.some(({ partitions }) => hasPartition(partitions, group))
+const isScanned = (ranges: readonly StampedRange[], group: GroupId | undefined): boolean =>
+  group === undefined || ranges.some(({ partitions }) => hasPartition(partitions, group))
 
 /**
  * The parts of a commit in one entry, without the checks that certainly hold and the parts that

@@ -37,7 +37,6 @@ import type { KeyRevision } from '../../../base/protocol/redis/operations.ts'
 import type { PagedFields } from '../../../base/protocol/redis/pages.ts'
 import type { RecentWrites } from '../log/recent-writes.ts'
 import { type FlushRecorder, RedisDatabases, type SavedDatabases } from '../redis/databases.ts'
-import { KeyCreations } from '../redis/key-creations.ts'
 import { type PageRecorder, Pages } from '../redis/pages.ts'
 import { isPlaceholder, markAsPlaceholder } from '../rows/lost-record.ts'
 import type { MultisetHash } from '../rows/multiset-hash.ts'
@@ -125,7 +124,6 @@ export class Keys {
   readonly expiries: ExpiryIndex
   readonly leases: LeaseIndex
   readonly pages: Pages
-  readonly creations: KeyCreations
   readonly databases: RedisDatabases
   readonly #table: Table
   readonly #hash: MultisetHash
@@ -137,7 +135,6 @@ export class Keys {
     history: ChangeRecorder,
     saved: {
       readonly count: number
-      readonly appliedIndex: number
       readonly databases?: SavedDatabases | undefined
     }
   ) {
@@ -149,7 +146,6 @@ export class Keys {
     this.pages = new Pages(table, hash, history)
     this.count = saved.count
     this.databases = new RedisDatabases(saved.databases, history)
-    this.creations = new KeyCreations(saved.appliedIndex)
   }
 
   /** Returns undefined if the key is absent, flushed, or has expired at `time`. */
@@ -196,7 +192,7 @@ export class Keys {
     let laterRevisions: KeyRevision[] | undefined
     for (const write of writes) {
       const result = this.apply(write, context)
-      if (result.type === 'absent') this.creations.record(write.key, context.index)
+      if (result.type === 'absent') this.recentWrites?.add(write.key)
       else if (result.type === 'written' && result.revision !== context.number) {
         laterRevisions ??= []
         laterRevisions.push({ key: write.key, revision: result.revision })
@@ -305,7 +301,7 @@ export class Keys {
     const isExpired = hasExpired(stored, prepared.time)
     const kept = precedesFlush ? next : this.unlessFlushed(key, next)
     // As in `applyEvaluated`, the transaction may have created the key that it leaves absent.
-    if (!kept && (!stored || isExpired)) this.creations.record(key, context.index)
+    if (!kept && (!stored || isExpired)) this.recentWrites?.add(key)
     const previous = { rowKey, stored, record, isExpired, deleteRevision: prepared.revision }
     this.#replace(key, previous, kept, context)
   }
@@ -396,7 +392,6 @@ export class Keys {
       return
     }
     this.expiries.runs.onWrite(key)
-    if (next.created === next.revision) this.creations.record(key, context.index)
     const record = encodeRecord(rowKey, next)
     this.#write(rowKey, stored, record)
     const change = { position, rowKey, record, revision: next.revision, expired: false }
@@ -431,7 +426,7 @@ export class Keys {
       this.#history.recordKey(change, previous, wasFlushed, isFlushed)
     }
     // A transaction has a revision check for each scanned key that can expire.
-    if (!change.expired) this.recentWrites?.add(changedKey(change))
+    if (!change.expired) this.recentWrites?.add(changedKey(change), change.record === undefined)
     this.listener?.(change, previous === undefined)
   }
 

@@ -8,7 +8,7 @@ import { roundOf } from '../../../base/protocol/commit/round.ts'
 import {
   type AnchoredTransaction,
   isRangeCheck,
-  isStampedRange,
+  isRangeOfLog,
   type KeyCheck,
   type LockCheck,
   type TransactionId,
@@ -18,7 +18,6 @@ import {
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { isSatisfied } from '../../../base/protocol/keys/checks.ts'
-import { groupsIn } from '../../../base/protocol/keys/partition-set.ts'
 import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
 import type { Hold, Writes } from '../keys/holds.ts'
@@ -315,10 +314,9 @@ export class Transactions {
     context: CommandPosition
   ): Vote {
     const vote = this.#vote(evaluation, context)
-    const ranges = checks.filter(isRangeCheck).map((range) => {
-      const isOfLog = isStampedRange(range) && groupsIn(range.partitions).length > 1
-      return { start: range.start, end: range.end, isOfLog }
-    })
+    const ranges = checks
+      .filter(isRangeCheck)
+      .map((it) => ({ start: it.start, end: it.end, isOfLog: isRangeOfLog(it) }))
     const stamp = this.#stamps.applied
     const { holds, expiryTime, members } = evaluation
     this.#prepared.add({ ref, time: context.time, stamp, expiryTime, vote, holds, ranges, members })
@@ -479,7 +477,7 @@ export class Transactions {
       for (const { key, next } of writes)
         if (next || (revision > 0 && !this.#keys.isExpired(key, time)))
           this.#keys.applyIntent(key, next, { time, revision }, context)
-        else this.#keys.creations.record(key, context.index)
+        else this.#keys.recentWrites?.add(key)
     }
   }
 

@@ -7,7 +7,7 @@ import {
   type ValueOf,
   varint
 } from '../../../base/protocol/encoding/layout.ts'
-import { struct } from '../../../base/protocol/encoding/struct.ts'
+import { struct, trailing } from '../../../base/protocol/encoding/struct.ts'
 import { PAGE_SET } from '../../../base/protocol/redis/pages.ts'
 import { messageOf } from '../../../client/redis/codec.ts'
 
@@ -32,6 +32,8 @@ export const FETCHED_ROWS = messageOf(
     time: varint,
     applied: varint,
     keys: list(anyCount, FETCHED_KEY),
-    pages: list(anyCount, maybe(bytes()))
+    pages: list(anyCount, maybe(bytes())),
+    /** That of the partition's log; from version 8. */
+    stamp: trailing(varint)
   })
 )

@@ -1,4 +1,5 @@
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
 import { ELSEWHERE } from '../../../client/redis/call.ts'
@@ -18,9 +19,11 @@ import { forAll } from './partition-client.ts'
 
 type Done = (failed: Failure | undefined) => void
 
-interface RemoteKey extends CommittedKey {
+export interface RemoteKey extends CommittedKey {
   /** The log index at which the key was read. */
   readonly applied: number
+  /** That of its log at that index. Version 7 has none. */
+  readonly stamp?: Stamp | undefined
   readonly absentSince: number
 }
 
@@ -97,6 +100,8 @@ export class RemoteRows implements RowSource, AsyncRows {
   isOutdated = false
   /** Why rows could not be supplied to a long call, unless they are outdated. */
   failure: Failure | undefined
+  /** Whether all fetches had a stamp. */
+  hasStamps = true
   readonly #deps: ExecutorDeps
   readonly #mayHold: MayHold
   readonly #keys = new Map<ByteString, RemoteKey>()
@@ -137,6 +142,10 @@ export class RemoteRows implements RowSource, AsyncRows {
   /** Whether the call may hold rows, or a reply, of this size. */
   mayHold(bytes: number): boolean {
     return bytes <= this.#deps.replyBytesMax && this.#mayHold(bytes)
+  }
+
+  get keys(): readonly RemoteKey[] {
+    return [...this.#keys.values()]
   }
 
   get storedKeys(): readonly ByteString[] {
@@ -249,28 +258,33 @@ export class RemoteRows implements RowSource, AsyncRows {
 
   fetch(storedKeys: Iterable<ByteString>, done: Done, isEnough = (): boolean => false): void {
     const onKey: KeyFetch['onKey'] = (storedKey, fetched, rows) => {
-      const { time, applied } = rows
+      const { time, applied, stamp } = rows
+      this.hasStamps &&= stamp !== undefined
       this.time = Math.min(this.time, time)
       const head = fetched.head && this.#held.admit(fetched.head, leaveToWorker)
       if (this.#sizeFailure !== undefined) return
       const key = toBytes(storedKey)
-      this.#keys.set(storedKey, { ...fetched, head, storedKey, key, pages: undefined, applied })
+      this.#keys.set(storedKey, {
+        ...fetched,
+        head,
+        storedKey,
+        key,
+        pages: undefined,
+        applied,
+        stamp
+      })
     }
     const request = { storedKeys, mode: 'heads', onKey, isEnough } as const
     fetchKeys(this.#deps, { ...request, failure: () => this.#sizeFailure }, done)
   }
 
-  /**
-   * Reads all revisions again, and sets `isOutdated` if any has changed. If none has, the fetched
-   * rows form a snapshot as of the start of this call.
-   */
-  confirm(done: Done): void {
+  /** Reads all revisions again, and sets `isOutdated` if a key may have changed. */
+  confirmInVersion7(done: Done): void {
     const onKey: KeyFetch['onKey'] = (storedKey, { revision, absentSince }) => {
       const first = this.#keys.get(storedKey)
       if (first?.revision !== revision || absentSince > first.applied) this.isOutdated = true
     }
-    const storedKeys = this.#keys.size > 1 ? this.storedKeys : []
-    fetchKeys(this.#deps, { storedKeys, mode: 'revisions', onKey }, done)
+    fetchKeys(this.#deps, { storedKeys: this.storedKeys, mode: 'revisions', onKey }, done)
   }
 
   #fetchPages(owner: CommittedKey, missing: number, done: Done): void {

@@ -88,8 +88,8 @@ export class LongWriteRows implements AsyncRows {
   }
 
   /** A transaction that creates a key and deletes it again reports no change. */
-  wasCreated({ database, key }: WatchedKey): boolean {
-    return this.#view.absentSince(toBytes(this.#layout.storedKey(database, key))) > this.applied
+  wasCreated({ database, key, applied }: WatchedKey): boolean {
+    return this.#view.absentSince(toBytes(this.#layout.storedKey(database, key))) > applied
   }
 
   loadKeys(...[storedKeys, done]: Parameters<AsyncRows['loadKeys']>): void {

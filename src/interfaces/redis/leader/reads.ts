@@ -1,3 +1,4 @@
+import { LOG_READS_SINCE } from '../../../base/protocol/commit/log-read.ts'
 import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
@@ -41,8 +42,9 @@ export function fetchRows(
   query: Fetch,
   responder: Responder
 ): void {
-  const { state, leaderReads } = replica
+  const { log, leaderReads } = replica
   const time = replica.clock.now()
+  const hasStamps = log.clusterVersion >= LOG_READS_SINCE
   const retry = (): void => {
     runUnlessDamaged(() =>
       leaderReads.resume(responder, (later) => fetchRows(replica, later, query, responder))
@@ -58,7 +60,10 @@ export function fetchRows(
     if (isObstacle(read)) return leaderReads.waitFor(read, responder, retry)
     if (read && !unlessExpired(read, time)) return commitExpiry(replica, key, responder, retry)
     const fetched = isValid ? fetchedKey(view, key, read) : ABSENT_KEY
-    if (query.mode === 'watch' && fetched.revision === 0) state.trackAbsence(key)
+    // The check of an absent key needs all writes from now on.
+    const recent = fetched.revision === 0 && log.isLeader ? log.recentWrites() : undefined
+    // Version 7 has no stamps, so it must watch every key that it will check.
+    if (query.mode === 'watch' || !hasStamps) recent?.watch(key, view.applied)
     const head = query.mode === 'heads' ? fetched.head : undefined
     keys.push({ ...fetched, head })
     bytes += (head?.bytes.length ?? 0) + 48
@@ -72,7 +77,8 @@ export function fetchRows(
     bytes += (row?.length ?? 0) + 8
   }
   const { applied } = view
-  responder.respond(ok(applied, FETCHED_ROWS.encode({ time, applied, keys, pages })))
+  const stamp = hasStamps ? { stamp: log.states.stamp } : {}
+  responder.respond(ok(applied, FETCHED_ROWS.encode({ time, applied, keys, pages, ...stamp })))
 }
 
 function fetchedKey(view: ReadView, key: Uint8Array, record: KeyRecord | undefined): FetchedKey {

@@ -3,6 +3,7 @@ import { utf8, utf8Text } from '../../../../src/base/protocol/bytes.ts'
 import { DIGEST_BYTES } from '../../../../src/base/protocol/commands/idempotency.ts'
 import type { DecidedMember } from '../../../../src/base/protocol/commit/round-steps.ts'
 import type { DataOperation } from '../../../../src/base/protocol/keys/operation.ts'
+import { RecentWrites } from '../../../../src/core/state/log/recent-writes.ts'
 import { userKeyOf } from '../../../../src/core/state/rows/row-keys.ts'
 import {
   ABORT,
@@ -98,11 +99,13 @@ test.each([1, 2])('a chain of %i that deletes an absent key may have created it'
   log.run(2, 1, put('expired', 'v', 10))
   log.pass(10)
   const chain = [in2(1, [drop('absent'), drop('expired')]), in2(2, [add('n')])]
+  const keys = ['absent', 'expired', 'other'].map(utf8)
+  const recent = new RecentWrites(0, () => 1_000)
   log.prepare(1, chain.slice(0, length))
+  log.log.recentWrites = recent
+  for (const key of keys) recent.watch(key, 1)
   log.resolve(1, [2, 1, true])
-  const { index } = log.state(2).applied
-  const since = ['absent', 'expired'].map((key) => log.state(2).absentSince(utf8(key)))
-  expect(since).toEqual([index, index])
+  expect(keys.map((key) => recent.absentSince(key))).toEqual([undefined, undefined, 1])
 })
 
 test('a partition that a round has reached refuses the PREPARE of version 6', () => {

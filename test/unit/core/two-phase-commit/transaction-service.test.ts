@@ -26,7 +26,7 @@ function serviceWith(call: RequestRouter['call']): TransactionService {
       call,
       links: { slowdown: 1 },
       map: () => undefined,
-      router: () => ({ mergeableGroups: () => [], knownAppliedOf: () => 0 })
+      router: () => ({ knownAppliedOf: () => 0 })
     },
     NODE_LIMITS
   )

@@ -20,7 +20,7 @@ test('a former leader rejects the read of an expired key', () => {
     writes: { commitTime: () => void timeCommits++ },
     expiryHolds: { all: [] },
     clock: { now: () => 1_000 },
-    tryRead: () => ({ applied: 7, get: () => ({ type: 'intent' }), absentSince: () => 0 }),
+    tryRead: () => ({ applied: 7, get: () => ({ type: 'intent' }) }),
     state: { time: 1_000, transactions: { holderOf: () => undefined } },
     intentWaits: {
       read: (_conflict: unknown, _responder: unknown, { answer }: { answer: Answer }) => {

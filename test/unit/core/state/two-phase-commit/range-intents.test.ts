@@ -1,8 +1,8 @@
 import { Readable } from 'node:stream'
 import { expect, test } from 'vitest'
 import { utf8 } from '../../../../../src/base/protocol/bytes.ts'
-import { rangeDigest } from '../../../../../src/base/protocol/commit/range-check.ts'
 import type { Work } from '../../../../../src/base/protocol/commit/transaction.ts'
+import { rangeDigest } from '../../../../../src/base/protocol/commit/version-7-digest.ts'
 import { PendingWrites } from '../../../../../src/client/transactions/pending-writes.ts'
 import { TransactionScan } from '../../../../../src/client/transactions/transaction-scan.ts'
 import {
@@ -64,7 +64,7 @@ test('the checks of a scan keep its keys from expiring until the decision', asyn
   await scan.entries({ read, onAdvance: () => {} }, (entry) => entry).next()
   const isVisibleLater = () =>
     fixture.machine.transactions.read(lease.key, Number.MAX_SAFE_INTEGER) !== undefined
-  fixture.run(2, prepare({ checks: scan.digestChecks(), writes: [] }))
+  fixture.run(2, prepare({ checks: scan.checks() ?? [], writes: [] }))
   expect(isVisibleLater()).toBe(true)
   fixture.run(2, resolve(true))
   expect(isVisibleLater()).toBe(false)

@@ -160,12 +160,3 @@ test('a held key does not expire, and blocks new checks after its TTL', () => {
     type: 'transacted'
   })
 })
-
-test('absentSince advances when a transaction is resolved', () => {
-  const fixture = new PartitionFixture()
-  fixture.run(1, prepare(workOf([put('k', 'v')])))
-  expect(fixture.machine.absentSince(utf8('k'))).toBe(0)
-  fixture.skip(3)
-  fixture.run(1, resolve(true))
-  expect(fixture.machine.absentSince(utf8('k'))).toBe(5)
-})
