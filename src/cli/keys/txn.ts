@@ -13,12 +13,12 @@ import type {
   TransactionRequest
 } from '../../client/operations/transactions/transaction-steps.ts'
 import type { CallOutcome } from '../../client/routing/calls/types.ts'
+import { TRANSACTION_BODY_BYTES_MAX } from '../../interfaces/http/api/transactions.ts'
 import { BadRequest } from '../../interfaces/http/bad-request.ts'
 import {
   checkTransaction,
   readTransaction,
-  stateOf,
-  TRANSACTION_BODY_BYTES_MAX
+  stateOf
 } from '../../interfaces/http/transaction-json.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { withRouter } from '../connection.ts'

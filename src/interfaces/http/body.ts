@@ -4,10 +4,10 @@ import type { InputBudget, Sender } from '../../base/platform/input-budget.ts'
 import { GUARANTEED_BYTES } from '../../base/platform/output-budget.ts'
 import { realClock, realTimers } from '../../base/platform/system.ts'
 import { type Failure, failure } from '../../base/protocol/errors.ts'
-import type { HttpReply } from './exchange.ts'
+import type { Handler, HttpReply } from './exchange.ts'
 import { uploading } from './files/uploading.ts'
 import { ABORT_FAILURES, DISCONNECTED, RequestInput } from './request-input.ts'
-import { catchBadRequest, echoSessionToken, sendError } from './response.ts'
+import { echoSessionToken, sendError } from './response.ts'
 
 interface BodyLimits {
   readonly bytesMax: number
@@ -35,14 +35,14 @@ export function tryReserveBody(budget: InputBudget, bytes: number): Cancel | und
 export function readBody(
   reply: HttpReply,
   limits: BodyLimits,
-  onBody: (bytes: Uint8Array, remainingMs: number) => void
+  onBody: (bytes: Uint8Array, remainingMs: number) => ReturnType<Handler>
 ): void {
   const { raw, backend } = reply.request
   const startedAt = realClock.monotonic()
   const done: OnBody = (body) => {
     if (body instanceof Uint8Array) {
       const elapsedMs = body.length === 0 ? 0 : Math.floor(realClock.monotonic() - startedAt)
-      catchBadRequest(reply, () => onBody(body, Math.max(1, limits.timeoutMs - elapsedMs)))
+      reply.attempt(() => onBody(body, Math.max(1, limits.timeoutMs - elapsedMs)))
     } else if (body !== DISCONNECTED) {
       // Discard the rest. Closing while the client is sending would lose the response.
       raw.resume()

@@ -1,10 +1,14 @@
+import { once } from 'node:events'
 import { type Server, STATUS_CODES } from 'node:http'
-import { Server as Listener, type Socket } from 'node:net'
+import { type AddressInfo, Server as Listener, type ListenOptions, type Socket } from 'node:net'
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import { Server as TlsServer } from 'node:tls'
+import { listenerUrl } from '../../base/platform/listener-url.ts'
 import type { Failure } from '../../base/protocol/errors.ts'
+import { JSON_TYPE } from './exchange.ts'
 import { watchHalfClosed } from './half-close.ts'
 import type { RequestPipeline } from './pipeline.ts'
-import { errorResponseOf } from './response.ts'
+import { failureResponse } from './response.ts'
 
 /** At shutdown, connected clients get this long to send one more request. */
 const DRAIN_MS = 250
@@ -45,11 +49,11 @@ export function closeGracefully(socket: Socket, failed?: Failure): void {
 }
 
 export function finalResponse(failed: Failure): string {
-  const { status, body } = errorResponseOf(failed)
+  const { status, body } = failureResponse(failed)
   const text = JSON.stringify(body)
   return (
     `HTTP/1.1 ${status} ${STATUS_CODES[status]}\r\n` +
-    'content-type: application/json; charset=utf-8\r\ncache-control: no-store\r\n' +
+    `content-type: ${JSON_TYPE}\r\ncache-control: no-store\r\n` +
     `content-length: ${Buffer.byteLength(text)}\r\nconnection: close\r\n\r\n${text}`
   )
 }
@@ -93,6 +97,15 @@ export class Connections {
     return this.#isEnding
   }
 
+  /** Resolves to the server's URL. Rejects if it cannot listen. */
+  async listen(address: ListenOptions & { host: string }, connectionsMax: number): Promise<URL> {
+    const server = this.#server
+    server.maxConnections = connectionsMax
+    await once(server.listen({ ...address }), 'listening')
+    const { port } = server.address() as AddressInfo
+    return listenerUrl(server instanceof TlsServer ? 'https' : 'http', address.host, port)
+  }
+
   /**
    * Stops listening, serves one more request per connection with `Connection: close`, and closes
    * idle connections. Connections that remain after `graceMs` are destroyed.
@@ -115,6 +128,8 @@ export class Connections {
     await closed
     clearInterval(idleTimer)
     clearTimeout(timer)
+    // The listener is closed already. This stops the timer with which Node.js checks time-outs.
+    this.#server.close()
   }
 
   /** Includes WebSockets. */
@@ -169,5 +184,3 @@ export class Connections {
     }
   }
 }
-
-const nextTurn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))

@@ -1,9 +1,10 @@
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http'
 import { finished, Readable } from 'node:stream'
 import type { Backend } from '../backend/backend.ts'
+import type { Login } from './access/credentials.ts'
 import type { EndpointName } from './api/table.ts'
 
-const JSON_TYPE = 'application/json; charset=utf-8'
+export const JSON_TYPE = 'application/json; charset=utf-8'
 
 export interface HttpRequest {
   readonly raw: IncomingMessage
@@ -14,6 +15,10 @@ export interface HttpRequest {
   readonly endpoint: EndpointName | undefined
   /** The `{key}` or `{id}` of the path, still percent-encoded. */
   readonly parameter: string
+  /** The trace id, or the empty string. */
+  trace: string
+  /** Set once the caller has been authenticated. */
+  login: Login | undefined
   /** The backend with the caller's permissions. Call it only once the request is admitted. */
   backend(): Backend
 }
@@ -27,13 +32,24 @@ type OnError = (reply: HttpReply, error: unknown) => void
 export class HttpReply {
   readonly request: HttpRequest
   readonly raw: ServerResponse
+  /** For the metrics. */
+  errorCode: string | undefined
   readonly #onError: OnError
 
-  /** `onError` gets the failure to serialize or stream a body, which no caller could catch. */
+  /** `onError` gets the failures of `attempt`, and those to serialize or stream a body. */
   constructor(request: HttpRequest, raw: ServerResponse, onError: OnError) {
     this.request = request
     this.raw = raw
     this.#onError = onError
+  }
+
+  /** Runs a step of the request. What the step throws or rejects with becomes an error response. */
+  attempt(step: Handler): void {
+    try {
+      step(this.request, this)?.catch((error: unknown) => this.#onError(this, error))
+    } catch (error) {
+      this.#onError(this, error)
+    }
   }
 
   code(status: number): this {
@@ -64,7 +80,7 @@ export class HttpReply {
     if (body === undefined) this.#sendEmpty()
     else if (typeof body === 'string' || body instanceof Uint8Array) this.#sendWhole(body)
     else if (body instanceof Readable) this.#sendStream(body)
-    else this.#sendJson(body)
+    else this.attempt(() => this.type(JSON_TYPE).#sendWhole(JSON.stringify(body)))
   }
 
   #sendEmpty(): void {
@@ -76,17 +92,6 @@ export class HttpReply {
   /** Node.js would not state the length for HEAD or HTTP/1.0. */
   #sendWhole(body: string | Uint8Array): void {
     this.raw.setHeader('content-length', Buffer.byteLength(body)).end(body)
-  }
-
-  #sendJson(body: object): void {
-    let text: string
-    try {
-      text = JSON.stringify(body)
-    } catch (error) {
-      this.#onError(this, error)
-      return
-    }
-    this.type(JSON_TYPE).#sendWhole(text)
   }
 
   /** Not `pipeline`, which would destroy a response that can still report the failure. */

@@ -125,12 +125,12 @@ export function withInnerKey<Request extends IdempotencyKey>(request: Request): 
 
 /** Throws BadRequest if the header occurs more than once. */
 export function readIdempotencyKey(
-  { raw, backend }: HttpRequest,
+  { raw, login, backend }: HttpRequest,
   { 'idempotency-key': key }: { readonly 'idempotency-key'?: string }
 ): IdempotencyKey | undefined {
   if (key === undefined) return undefined
   if (raw.headersDistinct['idempotency-key']?.length === 1)
-    return idempotencyKeyOf(scopedIdempotencyKey(raw, key), backend().time())
+    return idempotencyKeyOf(scopedIdempotencyKey(login, key), backend().time())
   throw new BadRequest('Idempotency-Key is given twice; send it once')
 }
 
@@ -150,8 +150,10 @@ function digestInput(operation: DataOperation): Uint8Array {
 }
 
 export function idempotentRequestOf(
-  idempotencyKey: IdempotencyKey | undefined,
-  endpoint: EndpointName,
+  {
+    idempotencyKey,
+    endpoint
+  }: { idempotencyKey: IdempotencyKey | undefined; endpoint: EndpointName },
   key: Uint8Array,
   parameters: object
 ): IdempotentRequest | undefined {

@@ -39,7 +39,7 @@ export function writeFencedOnce(
   // The order of the fields is part of the stored digest.
   const lock = Buffer.from(fence.key).toString('base64')
   const parameters = { type, ifRevision, ttlMs, lock, token: fence.token }
-  const idempotency = idempotentRequestOf(idempotencyKey, 'touch', key, parameters)
+  const idempotency = idempotentRequestOf({ idempotencyKey, endpoint: 'touch' }, key, parameters)
   const inner = { ...request, idempotencyKey: withInnerKey(idempotencyKey) }
   const run: Change['run'] = (finish) =>
     transactIdempotent(backend, inner, options, (committed) => {

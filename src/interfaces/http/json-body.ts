@@ -43,6 +43,8 @@ interface JsonParts {
   readonly delimiters: number
 }
 
+export type JsonOf<Schema extends object> = XStatic<Schema>
+
 /** Compiles `schema` into a parser that throws BadRequest. An empty body counts as `{}`. */
 export function jsonReader<const S extends object>(schema: S): (body: Uint8Array) => XStatic<S> {
   const validator = Compile(schema)

@@ -1,5 +1,3 @@
-import type { ServerResponse } from 'node:http'
-import type { Logger } from '../../base/platform/logger.ts'
 import {
   counter,
   gauge,
@@ -16,27 +14,15 @@ import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint } from './api/types.ts'
 import type { HttpReply } from './exchange.ts'
 import { processMetrics } from './process-metrics.ts'
-import { beginTrace } from './tracing.ts'
 
 /** The status that nginx logs when the client disconnects before the response is sent. */
-const CLIENT_CLOSED_STATUS = '499'
+const CLIENT_CLOSED_STATUS = 499
 
 const DATA_ENDPOINTS = (Object.keys(API) as EndpointName[]).filter((name) =>
   /^\/v1\/(kv|txn|locks\/)/.test(API[name].path)
 )
 
-const errorCodes = new WeakMap<ServerResponse, string>()
-
 export const METRICS_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
-
-interface SentResponse {
-  readonly status: number
-  readonly code: string | undefined
-}
-
-export function recordErrorCode(response: ServerResponse, code: string): void {
-  errorCodes.set(response, code)
-}
 
 export class HttpMetrics {
   /** Request counts by endpoint and by outcome, such as `200` or `404 not_found`. */
@@ -44,10 +30,8 @@ export class HttpMetrics {
   inFlight = 0
   direct = 0
   connections: { readonly count: number; readonly upgradedMax: number } | undefined
-  readonly #verbose: boolean
 
-  constructor(logger: Logger) {
-    this.#verbose = logger.isEnabled?.('debug') ?? false
+  constructor() {
     // Start every series at 0; otherwise `rate()` misses its first increase.
     for (const name of Object.keys(API) as EndpointName[]) {
       this.requests.register(name, outcomesOf(API[name]))
@@ -57,10 +41,13 @@ export class HttpMetrics {
 
   /** Counts the request under `endpoint` when its response closes. */
   begin(endpoint: string, reply: HttpReply): void {
+    const { raw } = reply
     const startedAt = realClock.monotonic()
     this.inFlight++
-    reply.raw.on('close', () => this.#onClose(endpoint, reply.raw, startedAt))
-    beginTrace(reply.request, reply, this.#verbose)
+    raw.on('close', () => {
+      const status = raw.writableFinished ? raw.statusCode : undefined
+      this.end(endpoint, status, reply.errorCode, startedAt)
+    })
   }
 
   /**
@@ -75,22 +62,11 @@ export class HttpMetrics {
     }
   }
 
-  /** Counts a request of the direct path. `sent` is undefined if the client has disconnected. */
-  recordDirect(endpoint: string, sent: SentResponse | undefined, startedAt: number): void {
-    this.direct++
-    const status = sent === undefined ? CLIENT_CLOSED_STATUS : String(sent.status)
-    this.#record(endpoint, status, sent?.code, startedAt)
-  }
-
-  #onClose(endpoint: string, response: ServerResponse, startedAt: number): void {
-    const status = response.writableFinished ? String(response.statusCode) : CLIENT_CLOSED_STATUS
-    this.#record(endpoint, status, errorCodes.get(response), startedAt)
-  }
-
-  #record(endpoint: string, status: string, code: string | undefined, startedAt: number): void {
+  /** `status` is undefined if the client has disconnected. */
+  end(endpoint: string, status: number | undefined, code: string | undefined, since: number): void {
     this.inFlight--
-    const outcome = code === undefined ? status : `${status} ${code}`
-    this.requests.record(endpoint, outcome, realClock.monotonic() - startedAt)
+    const outcome = `${status ?? CLIENT_CLOSED_STATUS}${code === undefined ? '' : ` ${code}`}`
+    this.requests.record(endpoint, outcome, realClock.monotonic() - since)
   }
 }
 
@@ -136,12 +112,6 @@ export const HTTP_METRICS: readonly Metric<HttpMetrics>[] = [
   ),
   gauge('keymesh_http_requests_inside', 'HTTP requests in progress.', (metrics) => metrics.inFlight)
 ]
-
-export async function sendMetrics(reply: HttpReply, metrics: HttpMetrics): Promise<void> {
-  const backend = reply.request.backend()
-  const text = await (backend.machineMetrics?.() ?? ownMetrics(metrics, backend))
-  reply.type(METRICS_TYPE).send(text)
-}
 
 export async function ownMetrics(metrics: HttpMetrics, backend: Backend): Promise<string> {
   return backend.metrics() + metricsText(HTTP_METRICS, metrics) + (await processMetrics())

@@ -1,13 +1,12 @@
-import { once } from 'node:events'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
-import type { AddressInfo } from 'node:net'
-import { type Failure, failure } from '../../base/protocol/errors.ts'
+import { failure } from '../../base/protocol/errors.ts'
 import { quoteValue } from './bad-request.ts'
 import { Connections } from './connections.ts'
+import { JSON_TYPE } from './exchange.ts'
 import { METRICS_TYPE } from './metrics.ts'
 import { RequestPipeline } from './pipeline.ts'
 import { type AccessCheck, createAccessCheck } from './request-checks.ts'
-import { errorResponseOf } from './response.ts'
+import { failureResponse } from './response.ts'
 
 /** What the monitor address reports on: one node, or all processes of a machine. */
 export interface Monitored {
@@ -33,7 +32,7 @@ export interface MonitorServer {
 interface Answer {
   readonly status: number
   /** A string is the text of the metrics, and an object is sent as JSON. */
-  readonly body: string | object
+  readonly body: string | object | undefined
 }
 
 const CONNECTIONS_MAX = 128
@@ -69,17 +68,9 @@ export async function startMonitorServer(
       void answer(request, monitored, checkScrape).then((result) => send(response, result))
     })
   })
-  server.maxConnections = Math.min(CONNECTIONS_MAX, socketsMax)
   const connections = new Connections(server, pipeline)
-  await once(server.listen({ host, port }), 'listening')
-  const bound = (server.address() as AddressInfo).port
-  return {
-    url: new URL(`http://${host.includes(':') ? `[${host}]` : host}:${bound}`),
-    stop: async (graceMs) => {
-      await connections.end(graceMs)
-      server.close()
-    }
-  }
+  const url = await connections.listen({ host, port }, Math.min(CONNECTIONS_MAX, socketsMax))
+  return { url, stop: (graceMs) => connections.end(graceMs) }
 }
 
 async function answer(
@@ -97,7 +88,7 @@ async function answer(
       return verdict('ready', await monitored.notReadyReasons(path !== '/readyz'))
     case '/metrics': {
       const refusal = checkScrape(headers, url)
-      if (refusal) return refuse(refusal)
+      if (refusal) return failureResponse(refusal)
       const lines = (await monitored.metrics()).split('\n')
       return { status: 200, body: lines.filter((line) => !PRIVATE_LABEL.test(line)).join('\n') }
     }
@@ -105,7 +96,7 @@ async function answer(
       const message =
         `no endpoint matches ${method} ${quoteValue(url)}; the monitor address serves only ` +
         'GET /livez, /readyz, /readyz/writable and /metrics'
-      return refuse(failure('unknown_route', message))
+      return failureResponse(failure('unknown_route', message))
     }
   }
 }
@@ -115,12 +106,10 @@ function verdict(name: 'live' | 'ready', reasons: readonly string[]): Answer {
   return { status: 503, body: { [name]: false, reasons } }
 }
 
-const refuse = (refusal: Failure): Answer => errorResponseOf(refusal)
-
 function send(response: ServerResponse, { status, body }: Answer): void {
   const isText = typeof body === 'string'
   response.statusCode = status
-  response.setHeader('content-type', isText ? METRICS_TYPE : 'application/json; charset=utf-8')
+  response.setHeader('content-type', isText ? METRICS_TYPE : JSON_TYPE)
   response.setHeader('cache-control', 'no-store')
   response.end(isText ? body : JSON.stringify(body))
 }

@@ -12,7 +12,7 @@ import type { HttpMetrics } from './metrics.ts'
 import type { RequestPipeline } from './pipeline.ts'
 import { routeRequest } from './request.ts'
 import { checkFraming, type TrustedOrigins } from './request-checks.ts'
-import { internalFailure, sendBadRequest, sendError } from './response.ts'
+import { echoSessionToken, internalFailure, sendError, thrownFailure } from './response.ts'
 import { NOT_AN_UPGRADE } from './sockets/upgrades.ts'
 import { ensureTrace } from './tracing.ts'
 import { isConsoleRequest } from './ui/console-files.ts'
@@ -34,13 +34,7 @@ interface ListenerDeps {
 export function requestListener(deps: ListenerDeps): RequestListener {
   const { pipeline, metrics, trusted, access, handlers, logger } = deps
   const fail = (reply: HttpReply, error: unknown): void => sendThrown(reply, error, logger)
-  const run = (step: Handler, reply: HttpReply): void => {
-    try {
-      step(reply.request, reply)?.catch((error: unknown) => fail(reply, error))
-    } catch (error) {
-      fail(reply, error)
-    }
-  }
+  const isVerbose = logger.isEnabled?.('debug') ?? false
   return (raw, response) => {
     const request = routeRequest(raw, (routed) => access.backendOf(routed))
     const reply = new HttpReply(request, response, fail)
@@ -48,16 +42,17 @@ export function requestListener(deps: ListenerDeps): RequestListener {
     const ui = isConsoleRequest(raw) ? deps.ui : undefined
     const handler = ui ?? (endpoint === undefined ? sendUnknownRoute : handlers[endpoint])
     metrics.begin(ui === undefined ? (endpoint ?? 'unknown') : 'ui', reply)
+    if (request.trace !== '' || isVerbose) ensureTrace(reply)
     // Prevents heuristic caching (RFC 9111, 4.2.2).
     reply.header('cache-control', 'no-store')
     const admit = (): void => {
       if (allowOrigin(reply, trusted)) return
       const failed = checkFraming(raw)
       if (failed !== undefined) sendError(reply, failed)
-      else if (ui !== undefined || isAnonymous(endpoint)) run(handler, reply)
-      else access.admit(request, reply, () => run(handler, reply))
+      else if (ui !== undefined || isAnonymous(endpoint)) reply.attempt(handler)
+      else access.admit(request, reply, () => reply.attempt(handler))
     }
-    pipeline.enqueue(raw, response, () => run(admit, reply))
+    pipeline.enqueue(raw, response, () => reply.attempt(admit))
   }
 }
 
@@ -72,12 +67,13 @@ const sendUnknownRoute: Handler = ({ method, url }, reply) => {
   sendError(reply, isSocket ? NOT_AN_UPGRADE : failure('unknown_route', message))
 }
 
-/** Anything but a BadRequest is a bug. It is logged, and fails only this request. */
+/** A bug is logged, and fails only this request. */
 function sendThrown(reply: HttpReply, error: unknown, logger: Logger): void {
   const { request, raw } = reply
   const hasBegun = raw.headersSent
-  if (error instanceof BadRequest) sendBadRequest(reply, error)
-  else sendError(reply, internalFailure(logger, request.method, ensureTrace(request, reply), error))
+  if (error instanceof BadRequest && !error.isBadSessionToken) echoSessionToken(reply)
+  const failed = thrownFailure(error)
+  sendError(reply, failed ?? internalFailure(logger, request.method, ensureTrace(reply), error))
   // Only a closed connection still tells the client that the response is incomplete.
   if (hasBegun && !raw.writableEnded) raw.destroy()
 }

@@ -1,4 +1,4 @@
-import type { IncomingMessage } from 'node:http'
+import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
 import type { Backend } from '../backend/backend.ts'
 import { SESSION_HEADERS } from './api/schemas.ts'
@@ -6,7 +6,7 @@ import { API, type EndpointName } from './api/table.ts'
 import type { Endpoint, IntegerSchema, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
 import { BadRequest, quote, quoteValue, truncate } from './bad-request.ts'
 import type { HttpRequest } from './exchange.ts'
-import { decodeUrlKey } from './url-keys.ts'
+import { parseTraceId } from './tracing.ts'
 import { createRouter } from './url-router.ts'
 
 const route = createRouter<EndpointName>(API)
@@ -15,10 +15,6 @@ interface ParsedRequest<C extends Endpoint> {
   readonly query: ValuesOf<C['query']>
   readonly headers: ValuesOf<C['headers']>
   readonly timeoutMs: number
-}
-
-interface ParsedKeyRequest<C extends Endpoint> extends ParsedRequest<C> {
-  readonly key: Uint8Array
 }
 
 /**
@@ -45,14 +41,8 @@ const SEMANTIC_HEADERS: readonly string[] = [
  */
 const UNSUPPORTED_WRITE_HEADERS: readonly string[] = ['content-range', 'if-unmodified-since']
 
-interface EncodingParameter {
-  readonly encoding: { readonly type: 'string'; readonly enum: readonly ['base64url'] }
-}
-
 /** Parses the value of a query parameter or header. Throws BadRequest if it is invalid. */
 type ParameterReader = (name: string, text: string) => unknown
-
-type Headers = Readonly<Record<string, string | readonly string[] | undefined>>
 
 const NONE: Readonly<Record<string, never>> = Object.freeze({})
 
@@ -62,9 +52,20 @@ export function routeRequest(
   backendOf: (request: HttpRequest) => Backend
 ): HttpRequest {
   const { method = '', url = '', headers } = raw
-  const { endpoint, key = '' } = route(method, url) ?? {}
+  const { endpoint, key: parameter = '' } = route(method, url) ?? {}
   const backend = (): Backend => backendOf(request)
-  const request = { raw, method, headers, url, endpoint, parameter: key, backend }
+  const trace = parseTraceId(headers)
+  const request = {
+    raw,
+    method,
+    headers,
+    url,
+    endpoint,
+    parameter,
+    trace,
+    login: undefined,
+    backend
+  }
   return request
 }
 
@@ -84,19 +85,6 @@ export function requestReader<C extends Endpoint>(
     const query = readQuery(request.url)
     const { timeout }: { readonly timeout?: number } = query
     return { query, headers, timeoutMs: timeout ?? TIMEOUT_MS_DEFAULT }
-  }
-}
-
-/** Like `requestReader`, but also decodes the key in the path. */
-export function keyRequestReader<
-  C extends Endpoint & { readonly query: Parameters & EncodingParameter }
->(endpoint: C): (request: HttpRequest) => ParsedKeyRequest<C> {
-  const read = requestReader(endpoint)
-  return (request) => {
-    const { query, headers, timeoutMs } = read(request)
-    const { encoding }: { readonly encoding?: 'base64url' } = query
-    const key = decodeUrlKey(request.parameter, encoding)
-    return { query, headers, timeoutMs, key }
   }
 }
 
@@ -152,7 +140,7 @@ function percentDecode(text: string, what: string, advice: string): string {
 export function headerReader<P extends Parameters>(
   parameters: P,
   semanticHeaders: readonly string[]
-): (headers: Headers) => ValuesOf<P> {
+): (headers: IncomingHttpHeaders) => ValuesOf<P> {
   const readers = Object.entries(parameters).map(
     ([name, schema]) => [name, parameterReader(schema), headerDisplayName(name)] as const
   )

@@ -8,25 +8,24 @@ import {
   type Failure,
   failure,
   isRetryable,
-  type KeyMeshError
+  KeyMeshError
 } from '../../base/protocol/errors.ts'
+import type { ClusterId } from '../../base/protocol/ids.ts'
 import { withoutUserData } from '../../base/protocol/keys/redaction.ts'
 import type { Backend } from '../backend/backend.ts'
 import { BadRequest } from './bad-request.ts'
 import type { HttpReply } from './exchange.ts'
-import { recordErrorCode } from './metrics.ts'
 import {
   decodeToken,
   encodeToken,
   isToken,
   type SessionState,
-  stateAfter,
-  type TokenCluster
+  stateAfter
 } from './session-token.ts'
 
 export interface HttpSession {
   readonly state: SessionState
-  readonly cluster: TokenCluster
+  readonly cluster: ClusterId
 }
 
 export interface ResponseParts {
@@ -38,25 +37,6 @@ export interface ResponseParts {
   readonly body: object | undefined
 }
 
-interface ErrorResponse {
-  readonly status: number
-  readonly headers: Readonly<Record<string, string>>
-  readonly body: {
-    readonly error: {
-      readonly code: string
-      readonly message: string
-      readonly outcome: string
-      readonly retryable: boolean
-      readonly id?: string
-      readonly owner?: string
-      readonly since?: number
-      readonly key?: string
-      readonly value?: number
-      readonly expiresIn?: number
-    }
-  }
-}
-
 const RETRY_AFTER_MS_DEFAULT = 1_000
 
 export function sendError(reply: HttpReply, failed: Failure, transaction?: TransactionRef): void {
@@ -64,17 +44,18 @@ export function sendError(reply: HttpReply, failed: Failure, transaction?: Trans
 }
 
 export function send(reply: HttpReply, { status, code, headers, body }: ResponseParts): void {
-  if (code !== undefined) recordErrorCode(reply.raw, code)
+  reply.errorCode = code ?? reply.errorCode
   reply.code(status).headers(headers).send(body)
-}
-
-export function failureResponse(failed: Failure, transaction?: TransactionRef): ResponseParts {
-  const { status, headers, body } = errorResponseOf(failed, transaction)
-  return { status, code: failed.code, headers, body }
 }
 
 export function failureOfError({ code, message, outcome }: KeyMeshError): Failure {
   return failure(code as Code, message, outcome)
+}
+
+/** The failure that a route has reported by throwing. Undefined if `error` is a bug. */
+export function thrownFailure(error: unknown): Failure | undefined {
+  if (error instanceof BadRequest) return failure(error.code, error.message)
+  return error instanceof KeyMeshError ? failureOfError(error) : undefined
 }
 
 /** Logs an exception of a route, and returns a failure that refers the client to the log. */
@@ -90,20 +71,6 @@ export function internalFailure(
   return failure('internal', message, 'unknown')
 }
 
-export function catchBadRequest(reply: HttpReply, run: () => void): void {
-  try {
-    run()
-  } catch (error) {
-    if (!(error instanceof BadRequest)) throw error
-    sendBadRequest(reply, error)
-  }
-}
-
-export function sendBadRequest(reply: HttpReply, error: BadRequest): void {
-  if (!error.isBadSessionToken) echoSessionToken(reply)
-  sendError(reply, failure(error.code, error.message))
-}
-
 /** Copies the request's session token to the response, so that the session survives an error. */
 export function echoSessionToken(reply: HttpReply): void {
   const token = reply.request.headers['keymesh-session']?.toString()
@@ -113,14 +80,10 @@ export function echoSessionToken(reply: HttpReply): void {
 /** Throws BadRequest if the token is invalid. */
 export function readSession(reply: HttpReply, backend: Backend): HttpSession {
   const token = reply.request.headers['keymesh-session']?.toString()
-  const cluster = clusterOf(backend)
-  const state = decodeToken(token, cluster.id)
+  const cluster = backend.clusterId()
+  const state = decodeToken(token, cluster)
   echoSessionToken(reply)
   return { state, cluster }
-}
-
-export function clusterOf(backend: Backend): TokenCluster {
-  return { id: backend.clusterId(), map: () => backend.map() }
 }
 
 /** Adds the applied indexes in `groups` to the session, and sets the new token on the response. */
@@ -152,7 +115,7 @@ export function runCancellable<O>(
 }
 
 /** If `transaction` is given, the body has its id, so that the client can look up the outcome. */
-export function errorResponseOf(failed: Failure, transaction?: TransactionRef): ErrorResponse {
+export function failureResponse(failed: Failure, transaction?: TransactionRef): ResponseParts {
   const { code, message, outcome, revision } = failed
   const headers: Record<string, string> = {}
   if (code === 'overloaded') {
@@ -167,7 +130,7 @@ export function errorResponseOf(failed: Failure, transaction?: TransactionRef): 
   const counter = failed.counter && { ...failed.counter, key: failed.counter.key.toWellFormed() }
   const details = { ...failed.holder, ...counter, ...id }
   const error = { code, message, outcome, retryable: isRetryable(failed), ...details }
-  return { status: CODES[code].status, headers, body: { error } }
+  return { status: CODES[code].status, code, headers, body: { error } }
 }
 
 /** `no-cache` lets a cache store the response but makes it revalidate before each use. */

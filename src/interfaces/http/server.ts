@@ -1,4 +1,3 @@
-import { once } from 'node:events'
 import { createServer, type RequestListener, type Server } from 'node:http'
 import { createServer as createHttpsServer } from 'node:https'
 import type { Socket } from 'node:net'
@@ -8,32 +7,28 @@ import type { Certificates } from '../../base/transport/tls/certificates.ts'
 import { type Backend, STARTING_BACKEND } from '../backend/backend.ts'
 import { HttpAccess } from './access/http-access.ts'
 import { BROWSING_API } from './api/browsing.ts'
-import { FILE_ENDPOINTS } from './api/files.ts'
 import { INSPECTION_API } from './api/inspection.ts'
 import { openApiDocument } from './api/openapi.ts'
 import { QUEUE_ENDPOINTS } from './api/queues.ts'
-import { API } from './api/table.ts'
+import { API, type EndpointName } from './api/table.ts'
 import { Connections, closeGracefully, finalResponse } from './connections.ts'
 import { serveDirectly } from './direct/connection.ts'
 import { DirectRoutes } from './direct/routes.ts'
-import type { Handler, HttpReply } from './exchange.ts'
+import { type EndpointCall, handlersOf, type Routes } from './endpoint-call.ts'
+import { type Handler, JSON_TYPE } from './exchange.ts'
 import { uploading } from './files/uploading.ts'
-import { InspectionLoader } from './inspection/loader.ts'
-import { HttpMetrics, ownMetrics, sendMetrics } from './metrics.ts'
+import { HttpMetrics, METRICS_TYPE, ownMetrics } from './metrics.ts'
 import { countUnsent } from './output/response-output.ts'
 import { RequestPipeline } from './pipeline.ts'
-import { requestReader } from './request.ts'
 import { originsOf, parserFailure } from './request-checks.ts'
 import { type Handlers, requestListener } from './request-listener.ts'
-import { CLUSTER_HANDLERS } from './routes/cluster.ts'
-import type { FileRoutes } from './routes/files.ts'
-import { getKeyHistory } from './routes/key-history.ts'
-import { KEY_HANDLERS } from './routes/keys.ts'
-import { LOCK_HANDLERS } from './routes/locks.ts'
-import type { QueueRoutes } from './routes/queues.ts'
-import { getRedisValue } from './routes/redis.ts'
+import { CLUSTER_ROUTES, seeds } from './routes/cluster.ts'
+import { keyHistory } from './routes/key-history.ts'
+import { KEY_ROUTES } from './routes/keys.ts'
+import { LOCK_ROUTES } from './routes/locks.ts'
+import { redisValue } from './routes/redis.ts'
 import { ScanRoutes } from './routes/scans.ts'
-import { TRANSACTION_HANDLERS } from './routes/transactions.ts'
+import { TRANSACTION_ROUTES } from './routes/transactions.ts'
 import { WatchRoutes } from './routes/watch.ts'
 import { SocketUpgrades } from './sockets/upgrades.ts'
 import { serveConsole } from './ui/console-files.ts'
@@ -79,16 +74,16 @@ const CONNECTIONS_MAX = 12_000
 
 /** Rejects if it cannot listen on `address`. */
 export async function startHttpServer(options: HttpOptions): Promise<HttpServer> {
-  const { address, token, certificates, logger } = options
+  const { address, token, certificates, logger, socketsMax = CONNECTIONS_MAX } = options
   let backend = STARTING_BACKEND
   const pipeline = new RequestPipeline({
     onWritten: (response) => countUnsent(backend.output, response, 'http')
   })
-  const metrics = new HttpMetrics(logger)
+  const metrics = new HttpMetrics()
   const origins = options.ui ? new ConsoleOrigins(() => backend, token !== undefined) : undefined
   const trusted = originsOf(options.allowedOrigins ?? [], origins)
   const access = new HttpAccess(() => backend, address.host, token, trusted)
-  const { handlers, watches, inspection } = createRoutes(metrics, logger)
+  const { handlers, endStreams } = createRoutes(metrics, logger)
   const ui = origins && serveConsole(origins, address.host)
   const checks = { pipeline, metrics, trusted, access, logger }
   const server = openServer(certificates, requestListener({ ...checks, handlers, ui }))
@@ -99,22 +94,18 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
   const parts = { server, pipeline, connections }
   serveDirectly({ ...parts, routes, metrics })
   const sockets = new SocketUpgrades({ ...options, ...parts, backend: () => backend })
-  const authority = await listen(server, options)
   return {
-    url: new URL(`${certificates === undefined ? 'http' : 'https'}://${authority}`),
+    url: await connections.listen(address, Math.min(CONNECTIONS_MAX, socketsMax)),
     serve: (nodeBackend) => {
       backend = nodeBackend
       if (backend.inspection) backend.inspection.traffic.httpErrors = () => metrics.errors()
     },
     metrics: () => ownMetrics(metrics, backend),
     stop: async (graceMs) => {
-      watches.end()
+      endStreams()
       sockets.end()
-      inspection.end()
       backend.onStopping()
       await connections.end(graceMs)
-      // The listener is closed already. This stops the timer with which Node.js checks time-outs.
-      server.close()
     }
   }
 }
@@ -122,57 +113,76 @@ export async function startHttpServer(options: HttpOptions): Promise<HttpServer>
 /** The routes of inspection, browsing, files and queues are imported on their first request. */
 function createRoutes(metrics: HttpMetrics, logger: Logger) {
   const watches = new WatchRoutes()
-  const inspection = new InspectionLoader(logger)
-  const scans = new ScanRoutes((reply) => inspection.handle('scan', reply))
-  let files: Promise<FileRoutes> | undefined
-  let queues: Promise<QueueRoutes> | undefined
-  const readOpenApiRequest = requestReader(API.openapi)
+  const scans = new ScanRoutes()
+  const stopping = new AbortController()
+  const inspection = lazily(
+    async () =>
+      new (await import('./inspection/routes.ts')).InspectionRoutes(logger, stopping.signal)
+  )
+  const browsing = async () => (await import('./browsing/routes.ts')).BROWSING_ROUTES
+  const queues = lazily(async () => new (await import('./routes/queues.ts')).QueueRoutes())
+  const files = lazily(async () => new (await import('./routes/files.ts')).FileRoutes(logger))
+  const file: Handler = async (request, reply) => (await files()).handle(request, reply)
   const document = Buffer.from(JSON.stringify(openApiDocument(API)))
   const live: Handler = (_request, reply) => reply.send({ live: true })
   const handlers: Handlers = {
-    ...KEY_HANDLERS,
-    ...TRANSACTION_HANDLERS,
-    ...LOCK_HANDLERS,
-    ...CLUSTER_HANDLERS,
-    scan: (request, reply) => scans.read(request, reply),
-    count: (request, reply) => scans.count(request, reply),
-    deleteRange: (request, reply) => scans.delete(request, reply),
-    watch: (request, reply) => watches.watch(request, reply),
-    changes: (request, reply) => watches.changes(request, reply),
-    keyHistory: getKeyHistory,
-    redisValue: getRedisValue,
-    ...handlersOf(INSPECTION_API, (name, reply) => inspection.handle(name, reply)),
-    ...handlersOf(BROWSING_API, async (name, reply) =>
-      (await import('./browsing/routes.ts')).browse(name, reply)
-    ),
-    ...handlersOf(FILE_ENDPOINTS, async (_name, reply) => {
-      files ??= import('./routes/files.ts').then(({ FileRoutes }) => new FileRoutes(logger))
-      await (await files).handle(reply.request, reply)
+    ...handlersOf({
+      ...KEY_ROUTES,
+      ...TRANSACTION_ROUTES,
+      ...LOCK_ROUTES,
+      ...CLUSTER_ROUTES,
+      ...loadedRoutes(INSPECTION_API, inspection),
+      ...loadedRoutes(BROWSING_API, browsing),
+      ...loadedRoutes(QUEUE_ENDPOINTS, queues),
+      scan: (call) =>
+        call.query.delimiter === undefined
+          ? scans.read(call)
+          : inspection().then((routes) => routes.list(call)),
+      count: (call) => scans.count(call),
+      deleteRange: (call) => scans.delete(call),
+      watch: (call) => watches.watch(call),
+      changes: (call) => watches.changes(call),
+      keyHistory,
+      redisValue,
+      openapi: ({ reply }) => reply.type(JSON_TYPE).send(document)
     }),
-    ...handlersOf(QUEUE_ENDPOINTS, async (name, reply) => {
-      queues ??= import('./routes/queues.ts').then(({ QueueRoutes }) => new QueueRoutes())
-      return (await queues).handle(name, reply)
-    }),
-    openapi: (request, reply) => {
-      readOpenApiRequest(request)
-      reply.type('application/json; charset=utf-8').send(document)
+    // Files stream their bodies, and the remaining endpoints ignore the query.
+    getFile: file,
+    putFile: file,
+    deleteFile: file,
+    seeds,
+    metrics: async (request, reply) => {
+      const backend = request.backend()
+      reply
+        .type(METRICS_TYPE)
+        .send(await (backend.machineMetrics?.() ?? ownMetrics(metrics, backend)))
     },
-    metrics: (_request, reply) => sendMetrics(reply, metrics),
     livez: live,
     healthz: live,
     readyz: readinessHandler(false),
     readyzWritable: readinessHandler(true)
   }
-  return { handlers, watches, inspection }
+  const endStreams = (): void => {
+    watches.end()
+    stopping.abort()
+  }
+  return { handlers, endStreams }
 }
 
-function handlersOf<Name extends string>(
+function lazily<T>(load: () => Promise<T>): () => Promise<T> {
+  let loading: Promise<T> | undefined
+  return () => (loading ??= load())
+}
+
+function loadedRoutes<Name extends EndpointName>(
   endpoints: Record<Name, unknown>,
-  handle: (name: Name, reply: HttpReply) => Promise<void>
-): Record<Name, Handler> {
-  const handlers = {} as Record<Name, Handler>
-  for (const name in endpoints) handlers[name] = (_request, reply) => handle(name, reply)
-  return handlers
+  load: () => Promise<Routes<NoInfer<Name>>>
+): Routes<Name> {
+  const route = async (call: EndpointCall<Name>) => (await load())[call.endpoint](call)
+  return Object.fromEntries(Object.keys(endpoints).map((name) => [name, route])) as Record<
+    Name,
+    typeof route
+  >
 }
 
 function readinessHandler(forWrites: boolean): Handler {
@@ -181,19 +191,6 @@ function readinessHandler(forWrites: boolean): Handler {
     if (reasons.length === 0) reply.send({ ready: true })
     else reply.code(503).send({ ready: false, reasons })
   }
-}
-
-/** Starts listening, and resolves to `host:port` for use in a URL. */
-async function listen(server: Server, options: HttpOptions): Promise<string> {
-  const { address, socketsMax = CONNECTIONS_MAX } = options
-  server.maxConnections = Math.min(CONNECTIONS_MAX, socketsMax)
-  // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
-  // headers, which could include a condition such as If-Match.
-  server.maxHeadersCount = 0
-  await once(server.listen({ ...address }), 'listening')
-  const bound = server.address()
-  const port = typeof bound === 'object' && bound !== null ? bound.port : address.port
-  return `${address.host.includes(':') ? `[${address.host}]` : address.host}:${port}`
 }
 
 /** Gives what Node.js would answer by itself, or not at all, the error format of the API. */
@@ -238,9 +235,16 @@ export function openServer(
     // `checkFraming` checks the Host header and responds in our error format.
     requireHostHeader: false
   }
-  if (certificates === undefined) return createServer(options, listener)
-  return certificates.attach(
-    createHttpsServer({ ...options, ...certificates.serverOptions, allowHalfOpen: true }, listener),
-    finalResponse(failure('invalid_argument', 'this address requires TLS; use https://'))
-  )
+  const server =
+    certificates?.attach(
+      createHttpsServer(
+        { ...options, ...certificates.serverOptions, allowHalfOpen: true },
+        listener
+      ),
+      finalResponse(failure('invalid_argument', 'this address requires TLS; use https://'))
+    ) ?? createServer(options, listener)
+  // Disable the limit on the number of headers. Some Node.js versions silently drop the excess
+  // headers, which could include a condition such as If-Match.
+  server.maxHeadersCount = 0
+  return server
 }

@@ -22,9 +22,6 @@ import { isSameJsonOrText } from './value-conditions.ts'
 
 // The JSON form of transactions, shared by the HTTP API and the command line.
 
-/** Fits the largest transaction (8 MiB) even if JSON escapes triple its size. */
-export const TRANSACTION_BODY_BYTES_MAX = 25 * 1024 * 1024
-
 export type TransactionState = 'pending' | 'committed' | 'aborted' | 'unknown'
 
 type JsonCondition = NonNullable<JsonTransaction['if']>[number]

@@ -1,5 +1,3 @@
-import { once } from 'node:events'
-import type { AddressInfo } from 'node:net'
 import type { Certificates } from '../../base/transport/tls/certificates.ts'
 import { STARTING_BACKEND } from '../backend/backend.ts'
 import { Connections } from '../http/connections.ts'
@@ -42,21 +40,13 @@ export async function startS3Server(options: S3Options): Promise<S3Server> {
   })
   // No limit on the total time of an upload. `Transfers` ends one that stalls.
   server.requestTimeout = 0
-  server.maxHeadersCount = 0
-  server.maxConnections = Math.min(CONNECTIONS_MAX, options.socketsMax)
   const connections = new Connections(server, pipeline)
-  await once(server.listen({ host, port }), 'listening')
-  const bound = (server.address() as AddressInfo).port
-  const scheme = certificates === undefined ? 'http' : 'https'
   return {
-    url: new URL(`${scheme}://${host.includes(':') ? `[${host}]` : host}:${bound}`),
+    url: await connections.listen({ host, port }, Math.min(CONNECTIONS_MAX, options.socketsMax)),
     serve: (backend) => {
       output = backend.output
       handler = new S3Handler(backend, options)
     },
-    stop: async (graceMs) => {
-      await connections.end(graceMs)
-      server.close()
-    }
+    stop: (graceMs) => connections.end(graceMs)
   }
 }

@@ -29,7 +29,7 @@ interface Document {
   >
 }
 
-const document = openApiDocument(API)
+const document: object = JSON.parse(JSON.stringify(openApiDocument(API)))
 const { paths } = resolveReferences(document) as Document
 const route = createRouter<EndpointName>(API)
 

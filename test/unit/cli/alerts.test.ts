@@ -3,7 +3,6 @@ import { globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { expect, test } from 'vitest'
-import { silentLogger } from '../../../src/base/platform/logger.ts'
 import type { Metric } from '../../../src/base/platform/metrics.ts'
 import { NODE_METRICS } from '../../../src/core/server/metrics/node.ts'
 import { noResults } from '../../../src/core/server/recording/request-log.ts'
@@ -54,7 +53,7 @@ test('the long tests cause the fault of each alert, and check its timing', () =>
 test('the rules use only series that a node exports from its start', () => {
   const used = [...TEXT.matchAll(/\b((?:keymesh|nodejs|process)_\w+)(?:\{([^}]*)\})?/g)]
   expect(used.length).toBeGreaterThanOrEqual(NAMES.length)
-  const http = parseMetrics(metricsText(HTTP_METRICS, new HttpMetrics(silentLogger)))
+  const http = parseMetrics(metricsText(HTTP_METRICS, new HttpMetrics()))
   for (const [, name = '', matchers = ''] of used) {
     const metric = METRICS.get(name) ?? METRICS.get(name.replace(/_bucket$/, ''))
     expect(metric, name).toBeDefined()

@@ -1,4 +1,4 @@
-import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
+import type { IncomingHttpHeaders } from 'node:http'
 import { hex } from '../../../base/protocol/ids.ts'
 import type { Caller } from '../../../core/auth/caller.ts'
 import type { Backend } from '../../backend/backend.ts'
@@ -10,22 +10,12 @@ export interface Login {
   readonly backend: Backend
 }
 
-const LOGIN = Symbol('login')
-
-type AuthenticatedRequest = IncomingMessage & { [LOGIN]?: Login }
-
-export const loginOf = (request: AuthenticatedRequest): Login | undefined => request[LOGIN]
-
-export function setLogin(request: AuthenticatedRequest, login: Login): void {
-  request[LOGIN] = login
-}
-
 /**
  * Gives each user their own idempotency keys. The leading NUL, which no header can contain, keeps
  * anonymous callers from sending such a key.
  */
-export function scopedIdempotencyKey(request: IncomingMessage, key: string): string {
-  const scoped = loginOf(request)?.caller.scoped('idempotency', key)
+export function scopedIdempotencyKey(login: Login | undefined, key: string): string {
+  const scoped = login?.caller.scoped('idempotency', key)
   return scoped === undefined ? key : `\0${hex(scoped)}`
 }
 

@@ -9,74 +9,14 @@ import type { Caller } from '../../../core/auth/caller.ts'
 import type { Action } from '../../../core/auth/permissions.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
 import { guardBackend } from '../../backend/guarded-backend.ts'
-import { INSPECTION_PERMISSIONS } from '../api/inspection.ts'
-import type { EndpointName } from '../api/table.ts'
+import { INSPECTION_API } from '../api/inspection.ts'
+import { API, type EndpointName } from '../api/table.ts'
+import { permissionOf } from '../api/types.ts'
 import type { HttpReply, HttpRequest } from '../exchange.ts'
 import { type AccessCheck, createAccessCheck, type TrustedOrigins } from '../request-checks.ts'
 import { failureResponse, send, sendError } from '../response.ts'
 import { ensureTrace } from '../tracing.ts'
-import {
-  isCrossSiteBasic,
-  isSameHeader,
-  type Login,
-  loginOf,
-  setLogin,
-  tokenIn
-} from './credentials.ts'
-
-/**
- * The permission that each endpoint needs. `user` admits any authenticated caller; the guarded
- * backend then checks access to the keys.
- */
-const REQUIRED: Readonly<Record<EndpointName, 'user' | 'monitor' | 'admin'>> = {
-  ...INSPECTION_PERMISSIONS,
-  get: 'user',
-  put: 'user',
-  delete: 'user',
-  increment: 'user',
-  touch: 'user',
-  scan: 'user',
-  count: 'user',
-  deleteRange: 'user',
-  watch: 'user',
-  changes: 'user',
-  keyHistory: 'user',
-  txn: 'user',
-  txnState: 'user',
-  lock: 'user',
-  keepLock: 'user',
-  unlock: 'user',
-  lockState: 'user',
-  addJob: 'user',
-  countJobs: 'user',
-  pendingJobs: 'user',
-  deadLetters: 'user',
-  retryJob: 'user',
-  discardJob: 'user',
-  redisValue: 'user',
-  listRedisKeys: 'user',
-  listTables: 'user',
-  listRows: 'user',
-  findLayer: 'user',
-  getFile: 'user',
-  putFile: 'user',
-  deleteFile: 'user',
-  openapi: 'user',
-  seeds: 'user',
-  livez: 'user',
-  healthz: 'user',
-  readyz: 'user',
-  readyzWritable: 'user',
-  cluster: 'monitor',
-  metrics: 'monitor',
-  setCluster: 'admin',
-  regroupCluster: 'admin',
-  upgradeCluster: 'admin',
-  drain: 'admin',
-  undrain: 'admin',
-  setWeight: 'admin',
-  removeNode: 'admin'
-}
+import { isCrossSiteBasic, isSameHeader, type Login, tokenIn } from './credentials.ts'
 
 const LONG_RUNNING: readonly (EndpointName | undefined)[] = [
   'watch',
@@ -165,15 +105,14 @@ export class HttpAccess {
     const hasNoMap = access === undefined || access.epoch === 0
     if (hasNoMap && isClusterToken(tokenIn(headers.authorization ?? ''))) done(NO_MAP)
     else if (access?.audit !== undefined)
-      this.#authenticate(access, request, ensureTrace(request, reply), done)
+      this.#authenticate(access, request, ensureTrace(reply), done)
     else if (access?.isActive && !hasNoMap) this.#authenticate(access, request, '', done)
     else done(this.#checkWithoutUsers(headers, url))
   }
 
   /** Returns the backend for a request that `admit` has accepted. */
   backendOf(request: HttpRequest): Backend {
-    const login = loginOf(request.raw)
-    if (login !== undefined) return login.backend
+    if (request.login !== undefined) return request.login.backend
     const backend = this.#backend()
     const { access } = backend
     if (access === undefined || this.#hasHttpToken) return backend
@@ -197,7 +136,7 @@ export class HttpAccess {
       login: Login,
       refusal = isCrossSiteBasic(headers) ? CROSS_SITE : undefined
     ): void => {
-      setLogin(raw, login)
+      request.login = login
       if (refusal !== undefined) login.caller.recordRefusal(action, refusal, requestId)
       done(refusal ?? login.caller.authorize(action, requestId) ?? throttle(login.caller, request))
     }
@@ -237,7 +176,7 @@ export class HttpAccess {
 }
 
 function actionOf(endpoint: EndpointName | undefined): Action {
-  const permission = endpoint === undefined ? 'user' : REQUIRED[endpoint]
+  const permission = endpoint === undefined ? 'user' : permissionOf(API[endpoint])
   const needs = permission === 'user' ? [] : [{ permission }]
   const excludesVisitors = WITHOUT_VISITORS.includes(endpoint)
   return { call: endpoint ?? 'unknown', category: 'other', needs, excludesVisitors }
@@ -245,11 +184,12 @@ function actionOf(endpoint: EndpointName | undefined): Action {
 
 function throttle(caller: Caller, request: HttpRequest): Failure | undefined {
   const endpoint = caller.rate === undefined ? undefined : request.endpoint
-  const isLimited = endpoint && REQUIRED[endpoint] === 'user' && !UNLIMITED.includes(endpoint)
+  const isLimited =
+    endpoint && permissionOf(API[endpoint]) === 'user' && !UNLIMITED.includes(endpoint)
   if (!isLimited) return undefined
   const refusal = caller.throttle()
   // The guarded backend counts the calls of the other endpoints.
-  const isKeyless = endpoint in INSPECTION_PERMISSIONS || endpoint === 'openapi'
+  const isKeyless = endpoint in INSPECTION_API || endpoint === 'openapi'
   if (refusal === undefined && isKeyless) caller.charge(1, 0)
   return refusal
 }

@@ -2,7 +2,7 @@ import { KEY_OWNER, REDIS_KEYS, ROWS, TABLES } from '../../../base/protocol/insp
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PAGE_ENTRIES_DEFAULT } from './scans.ts'
 import { GET, KEY_QUERY, respondsWith, timeout, wholeNumber } from './schemas.ts'
-import type { Endpoint } from './types.ts'
+import type { Endpoints } from './types.ts'
 
 const text = (title: string, description: string) =>
   ({ type: 'string', title, description }) as const
@@ -84,6 +84,4 @@ export const BROWSING_API = {
     query: { ...KEY_QUERY, key: text('a key', 'A key or a prefix. It need not exist.') },
     responses: respondsWith('The layer, if there is one.', KEY_OWNER)
   }
-} as const satisfies Readonly<Record<string, Endpoint>>
-
-export type BrowsingEndpoint = keyof typeof BROWSING_API
+} as const satisfies Endpoints

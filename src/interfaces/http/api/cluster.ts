@@ -8,8 +8,8 @@ import {
 } from '../../../base/protocol/inspection/status.ts'
 import { WEIGHT_BOUNDS } from '../../../base/protocol/limits.ts'
 import { settingRows } from '../../../base/protocol/settings/table.ts'
-import { json, jsonBody, strictObject } from './schemas.ts'
-import type { ResponseShape } from './types.ts'
+import { GET, idempotencyKey, jsonBody, respondsWith, strictObject, timeout } from './schemas.ts'
+import type { Endpoints } from './types.ts'
 
 export const SETTINGS_BODY = jsonBody({
   type: 'object',
@@ -18,7 +18,7 @@ export const SETTINGS_BODY = jsonBody({
   properties: settingSchemas(settingRows())
 })
 
-export const WEIGHT_BODY = jsonBody(
+const WEIGHT_BODY = jsonBody(
   strictObject(['weight'], {
     weight: {
       type: 'number',
@@ -30,32 +30,83 @@ export const WEIGHT_BODY = jsonBody(
   })
 )
 
-export const CLUSTER_RESPONSE = {
-  description: 'The cluster as the responding node sees it.',
-  content: json(STATUS)
-} as const satisfies ResponseShape
+/** The fields shared by drain, undrain and remove, which are all safe to retry. */
+const NODE_ENDPOINT = {
+  query: { timeout },
+  headers: { 'idempotency-key': idempotencyKey },
+  responses: respondsWith('The node after the change. Its replicas move in the background.', NODE),
+  errors: ['unknown_node', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+} as const
 
-export const SETTINGS_RESPONSE = {
-  description: 'All settings after the change.',
-  content: json(strictObject(['epoch', 'settings'], { epoch: EPOCH, settings: SETTINGS }))
-} as const satisfies ResponseShape
+const SETTINGS_ENDPOINT = {
+  ...NODE_ENDPOINT,
+  responses: respondsWith(
+    'All settings after the change.',
+    strictObject(['epoch', 'settings'], { epoch: EPOCH, settings: SETTINGS })
+  ),
+  errors: ['too_few_nodes', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+} as const
 
-export const NODE_RESPONSE = {
-  description: 'The node after the change. Its replicas move in the background.',
-  content: json(NODE)
-} as const satisfies ResponseShape
-
-const addresses = (description: string) =>
-  ({ type: 'array', items: { type: 'string' }, description }) as const
-
-export const SEEDS_RESPONSE = {
-  description: 'The libp2p addresses of this node, each with the node id.',
-  content: json({
-    type: 'object',
-    required: ['seeds', 'tokenSeeds'],
-    properties: {
-      seeds: addresses('For nodes, and for clients without a token.'),
-      tokenSeeds: addresses('For clients with a token. Empty until the cluster has users.')
-    }
-  })
-} as const satisfies ResponseShape
+export const CLUSTER_ENDPOINTS = {
+  cluster: {
+    ...GET,
+    path: '/v1/cluster',
+    summary: 'Get the nodes, settings and partitions',
+    query: { timeout },
+    responses: respondsWith('The cluster as the responding node sees it.', STATUS),
+    errors: ['unavailable']
+  },
+  setCluster: {
+    ...SETTINGS_ENDPOINT,
+    method: 'PATCH',
+    path: '/v1/cluster',
+    summary: 'Change cluster settings',
+    description: 'The given settings change atomically and start to take effect within a second.',
+    body: SETTINGS_BODY
+  },
+  regroupCluster: {
+    ...SETTINGS_ENDPOINT,
+    method: 'POST',
+    path: '/v1/cluster/regroup',
+    summary: 'Move the partitions to as few sets of nodes as possible',
+    description: 'Needs the placement `sets`. The replicas move in the background.'
+  },
+  upgradeCluster: {
+    ...SETTINGS_ENDPOINT,
+    method: 'POST',
+    path: '/v1/cluster/upgrade',
+    summary: 'Raise the cluster version',
+    description:
+      'Enables the features of the new version after all nodes have been updated. Nodes ' +
+      'cannot be downgraded afterwards.'
+  },
+  drain: {
+    ...NODE_ENDPOINT,
+    method: 'POST',
+    path: '/v1/cluster/nodes/{id}/drain',
+    summary: 'Move all replicas off a node, which stays a member',
+    errors: [...NODE_ENDPOINT.errors, 'too_few_nodes']
+  },
+  undrain: {
+    ...NODE_ENDPOINT,
+    method: 'DELETE',
+    path: '/v1/cluster/nodes/{id}/drain',
+    summary: 'Cancel the draining or removal of a node'
+  },
+  setWeight: {
+    ...NODE_ENDPOINT,
+    method: 'PUT',
+    path: '/v1/cluster/nodes/{id}/weight',
+    summary: 'Set the relative capacity of a node',
+    body: WEIGHT_BODY,
+    errors: [...NODE_ENDPOINT.errors, 'too_few_nodes']
+  },
+  removeNode: {
+    ...NODE_ENDPOINT,
+    method: 'DELETE',
+    path: '/v1/cluster/nodes/{id}',
+    summary: 'Move all replicas off a node and remove it permanently',
+    description: 'The state of the node is `removing` until it has no replicas, then `removed`.',
+    errors: [...NODE_ENDPOINT.errors, 'too_few_nodes']
+  }
+} as const satisfies Endpoints

@@ -7,7 +7,7 @@ import {
   timeout,
   wholeNumber
 } from './schemas.ts'
-import type { Endpoint } from './types.ts'
+import type { Endpoints } from './types.ts'
 
 export const LIST_LIMIT = wholeNumber(1, 10_000, 'For a folder: the maximum number of entries.', {
   default: 1_000
@@ -147,4 +147,4 @@ export const FILE_ENDPOINTS = {
       strictObject(['existed'], { existed: { type: 'boolean' } })
     )
   }
-} as const satisfies Record<string, Endpoint>
+} as const satisfies Endpoints

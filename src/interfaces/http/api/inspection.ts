@@ -27,7 +27,7 @@ import {
   timeout,
   wholeNumber
 } from './schemas.ts'
-import type { Endpoint } from './types.ts'
+import type { Endpoints } from './types.ts'
 
 export const LISTED_MAX = 1_000
 
@@ -48,10 +48,8 @@ const TOPICS: readonly (keyof LiveTopics)[] = [
   'changes'
 ]
 
-const limitOf = (maximum: number) => ({
-  ...wholeNumber(1, maximum, 'The maximum number of items.'),
-  default: PAGE_ENTRIES_DEFAULT
-})
+const limitOf = (maximum: number) =>
+  wholeNumber(1, maximum, 'The maximum number of items.', { default: PAGE_ENTRIES_DEFAULT })
 
 const nodeList = (description: string) =>
   ({ type: 'string', title: 'node ids, separated by commas', description }) as const
@@ -94,6 +92,7 @@ export const INSPECTION_API = {
     ...READ,
     path: '/v1/transactions',
     summary: 'List the open transactions and what they block',
+    permission: 'monitor',
     query: { ...KEY_QUERY, limit: limitOf(LISTED_MAX) },
     responses: respondsWith('The transactions that hold keys, oldest first.', TRANSACTIONS)
   },
@@ -142,6 +141,7 @@ export const INSPECTION_API = {
     ...READ,
     path: '/v1/cluster/usage',
     summary: 'List the requests and refusals of each user, and the busiest keys and partitions',
+    permission: 'admin',
     query: { ...KEY_QUERY, limit: limitOf(LISTED_MAX) },
     responses: respondsWith('The users and the keys, the busiest first.', USAGE)
   },
@@ -159,6 +159,7 @@ export const INSPECTION_API = {
     ...READ,
     path: '/v1/cluster/locate',
     summary: 'Get the partition of a key',
+    permission: 'user',
     query: { ...KEY_QUERY, key: { ...key, description: 'Required. The key need not exist.' } },
     responses: respondsWith('The partition and the node id of its leader.', LOCATION),
     errors: ['unavailable']
@@ -231,27 +232,6 @@ export const INSPECTION_API = {
     },
     errors: ['unavailable']
   }
-} as const satisfies Readonly<Record<string, Endpoint>>
+} as const satisfies Endpoints
 
 export type InspectionEndpoint = keyof typeof INSPECTION_API
-
-/**
- * The permission that each endpoint needs. `user` admits any authenticated caller; the route then
- * checks or filters the keys itself.
- */
-export const INSPECTION_PERMISSIONS = {
-  whoami: 'user',
-  listLocks: 'user',
-  locate: 'user',
-  live: 'user',
-  listTransactions: 'monitor',
-  listQueues: 'monitor',
-  stats: 'monitor',
-  history: 'monitor',
-  load: 'monitor',
-  events: 'monitor',
-  slowRequests: 'monitor',
-  plan: 'monitor',
-  usage: 'admin',
-  transferLeader: 'admin'
-} as const satisfies Record<InspectionEndpoint, string>

@@ -5,10 +5,20 @@ import {
   LOCK_WAIT_MS_MAX,
   SEMAPHORE_LIMIT_MAX
 } from '../../../base/protocol/limits.ts'
-import { json, jsonBody, optionalJsonBody, strictObject, wholeNumber } from './schemas.ts'
-import type { ResponseShape } from './types.ts'
+import {
+  GET,
+  jsonBody,
+  KEY_QUERY,
+  optionalJsonBody,
+  respondsWith,
+  SESSION_HEADERS,
+  strictObject,
+  WRITE_HEADERS,
+  wholeNumber
+} from './schemas.ts'
+import type { Endpoints } from './types.ts'
 
-export const token = {
+const token = {
   type: 'integer',
   minimum: 1,
   maximum: Number.MAX_SAFE_INTEGER,
@@ -52,7 +62,7 @@ const ttl = wholeNumber(
   { unit: 'milliseconds' }
 )
 
-export const LOCK_BODY = optionalJsonBody({
+const LOCK_BODY = optionalJsonBody({
   ttl: { ...ttl, default: 10_000 },
   wait: wholeNumber(
     0,
@@ -76,7 +86,7 @@ export const LOCK_BODY = optionalJsonBody({
   limit
 })
 
-export const RENEW_BODY = jsonBody(
+const RENEW_BODY = jsonBody(
   strictObject(['token'], {
     token,
     ttl: { ...ttl, description: 'The new TTL in ms. By default the lock keeps its TTL.' }
@@ -91,46 +101,81 @@ const grantedTtl = {
   description: "The TTL in ms. It is shorter than requested if a visitor's token expires earlier."
 } as const
 
-export const ACQUIRE_RESPONSE = {
-  description:
-    'The lock was acquired. It is held for `ttl` ms, counted from when the request was sent.',
-  content: json(strictObject(['token', 'ttl'], { token, ttl: grantedTtl })),
-  headers: HEADERS
-} as const satisfies ResponseShape
-
-export const RENEW_RESPONSE = {
-  description: 'The lock is still held, and its TTL has restarted.',
-  content: json(strictObject(['token'], { token, ttl: grantedTtl })),
-  headers: HEADERS
-} as const satisfies ResponseShape
-
-export const RELEASE_RESPONSE = {
-  description: 'The lock was released and passes to the next waiter, if there is one.',
-  content: json(strictObject(['released'], { released: { const: true } })),
-  headers: HEADERS
-} as const satisfies ResponseShape
-
 const count = { type: 'integer', minimum: 0 } as const
 
-export const LOCK_STATE_RESPONSE = {
-  description: 'The state of the lock. For a shared lock, the oldest holder is shown.',
-  content: json({
-    oneOf: [
-      strictObject(['held', 'token', 'owner', 'expiresIn', 'waiters', 'shared', 'holders'], {
-        held: { const: true },
-        token,
-        owner: { type: 'string' },
-        expiresIn: { ...count, description: 'The remaining TTL in ms.' },
-        waiters: count,
-        shared: { type: 'boolean' },
-        holders: { type: 'integer', minimum: 1 },
-        limit
-      }),
-      strictObject(['held', 'token'], {
-        held: { const: false },
-        token: { ...count, description: 'The token of the last grant, or 0 if none is stored.' }
-      })
-    ]
-  }),
-  headers: HEADERS
-} as const satisfies ResponseShape
+const STATE = {
+  oneOf: [
+    strictObject(['held', 'token', 'owner', 'expiresIn', 'waiters', 'shared', 'holders'], {
+      held: { const: true },
+      token,
+      owner: { type: 'string' },
+      expiresIn: { ...count, description: 'The remaining TTL in ms.' },
+      waiters: count,
+      shared: { type: 'boolean' },
+      holders: { type: 'integer', minimum: 1 },
+      limit
+    }),
+    strictObject(['held', 'token'], {
+      held: { const: false },
+      token: { ...count, description: 'The token of the last grant, or 0 if none is stored.' }
+    })
+  ]
+}
+
+const CHANGE = {
+  path: '/v1/locks/{key}',
+  query: KEY_QUERY,
+  headers: WRITE_HEADERS,
+  errors: ['lock_lost', 'idempotency_reused', 'unavailable', 'unknown_outcome']
+} as const
+
+export const LOCK_ENDPOINTS = {
+  lock: {
+    ...CHANGE,
+    method: 'POST',
+    summary: 'Acquire a lock',
+    description: 'Waiters are queued. A lock is independent of the value with the same key.',
+    body: LOCK_BODY,
+    responses: respondsWith(
+      'The lock was acquired. It is held for `ttl` ms, counted from when the request was sent.',
+      strictObject(['token', 'ttl'], { token, ttl: grantedTtl }),
+      HEADERS
+    ),
+    errors: ['locked', ...CHANGE.errors]
+  },
+  keepLock: {
+    ...CHANGE,
+    method: 'PUT',
+    summary: 'Renew a lock',
+    body: RENEW_BODY,
+    responses: respondsWith(
+      'The lock is still held, and its TTL has restarted.',
+      strictObject(['token'], { token, ttl: grantedTtl }),
+      HEADERS
+    )
+  },
+  unlock: {
+    ...CHANGE,
+    method: 'DELETE',
+    summary: 'Release a lock',
+    query: { ...KEY_QUERY, token },
+    responses: respondsWith(
+      'The lock was released and passes to the next waiter, if there is one.',
+      strictObject(['released'], { released: { const: true } }),
+      HEADERS
+    )
+  },
+  lockState: {
+    ...GET,
+    path: '/v1/locks/{key}',
+    summary: 'Get the state of a lock',
+    query: KEY_QUERY,
+    headers: SESSION_HEADERS,
+    responses: respondsWith(
+      'The state of the lock. For a shared lock, the oldest holder is shown.',
+      STATE,
+      HEADERS
+    ),
+    errors: ['unavailable', 'timeout']
+  }
+} as const satisfies Endpoints

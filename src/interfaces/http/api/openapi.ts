@@ -3,7 +3,7 @@ import { TRACE_HEADER } from '../tracing.ts'
 import { FILE_SCHEMAS } from './files.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PROBLEM, pathParameter, RESPONSE_HEADERS } from './schemas.ts'
-import type { BodyShape, Endpoint, Parameters, ResponseShape } from './types.ts'
+import type { BodyShape, Endpoint, Endpoints, Parameters, ResponseShape } from './types.ts'
 
 type SchemaNames = ReadonlyMap<object, string>
 
@@ -65,14 +65,15 @@ const ERROR_HEADERS: Partial<Record<Code, readonly string[]>> = {
   conflict: ['ETag', 'keymesh-revision']
 }
 
-export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): object {
+/** Fields that do not apply are undefined, so `JSON.stringify` omits them. */
+export function openApiDocument(endpoints: Endpoints): object {
   const paths: Record<string, Record<string, object>> = {}
   const names = nameSchemas(endpoints)
   for (const [name, endpoint] of Object.entries(endpoints)) {
     const pathItem = paths[endpoint.path] ?? {}
     paths[endpoint.path] = pathItem
     pathItem[endpoint.method.toLowerCase()] = operation(name, endpoint, names)
-    if (endpoint.head) pathItem.head = headOperation(operation(`${name}Head`, endpoint, names))
+    if (endpoint.head) pathItem.head = withoutBodies(operation(`${name}Head`, endpoint, names))
   }
   return {
     openapi: '3.1.1',
@@ -102,7 +103,7 @@ export function openApiDocument(endpoints: Readonly<Record<string, Endpoint>>): 
 /**
  * Names the schema of every JSON response, because generated clients take their types from that.
  */
-function nameSchemas(endpoints: Readonly<Record<string, Endpoint>>): SchemaNames {
+function nameSchemas(endpoints: Endpoints): SchemaNames {
   const shared = Object.entries({ Problem: PROBLEM, ...FILE_SCHEMAS })
   const names = new Map<object, string>(shared.map(([name, schema]) => [schema, name]))
   for (const [id, { responses }] of Object.entries(endpoints)) {
@@ -125,7 +126,10 @@ function withReferences(value: unknown, names: SchemaNames): unknown {
 }
 
 const withReferencesInside = (value: object, names: SchemaNames): object =>
-  Object.fromEntries(Object.entries(value).map(([key, part]) => [key, withReferences(part, names)]))
+  mapValues({ ...value }, (part) => withReferences(part, names))
+
+const mapValues = <T>(record: Readonly<Record<number, T>>, map: (value: T) => unknown): object =>
+  Object.fromEntries(Object.entries(record).map(([key, value]) => [key, map(value)]))
 
 export function errorCodesOf({ anonymous, errors, path }: Endpoint): readonly Code[] {
   const usesData = !anonymous && errors.includes('unavailable') && !path.startsWith('/v1/cluster')
@@ -133,7 +137,7 @@ export function errorCodesOf({ anonymous, errors, path }: Endpoint): readonly Co
   return [...COMMON_ERRORS, ...(anonymous ? [] : AUTH_ERRORS), ...errors, ...ifReplaced]
 }
 
-function operation(operationId: string, endpoint: Endpoint, names: SchemaNames): object {
+function operation(operationId: string, endpoint: Endpoint, names: SchemaNames) {
   const { summary, description, path, query, headers, body, responses, anonymous } = endpoint
   const parameters = [
     ...PATH_PARAMETERS.filter(({ name }) => path.includes(`{${name}}`)),
@@ -144,12 +148,12 @@ function operation(operationId: string, endpoint: Endpoint, names: SchemaNames):
   return {
     operationId,
     summary,
-    ...(description === undefined ? {} : { description }),
-    ...(anonymous ? { security: [] } : {}),
+    description,
+    security: anonymous && [],
     parameters,
-    ...(body === undefined ? {} : { requestBody: requestBody(body) }),
+    requestBody: body && requestBody(body),
     responses: {
-      ...withReferencesInside(describeResponses(responses), names),
+      ...withReferencesInside(mapValues(responses, describeResponse), names),
       ...describeErrors(errorCodesOf(endpoint), endpoint)
     }
   }
@@ -159,7 +163,7 @@ function parametersIn(location: 'query' | 'header', parameters: Parameters): obj
   return Object.entries(parameters).map(([name, { description, ...schema }]) => ({
     name,
     in: location,
-    ...(description === undefined ? {} : { description }),
+    description,
     schema
   }))
 }
@@ -172,19 +176,13 @@ function requestBody(body: BodyShape): object {
   return { required: body.required, content: { [JSON_TYPE]: { schema: body.schema } } }
 }
 
-function describeResponses(responses: Endpoint['responses']): Record<string, object> {
-  return Object.fromEntries(
-    Object.entries(responses).map(([status, shape]) => [status, describeResponse(shape)])
-  )
-}
-
 function describeResponse(shape: ResponseShape): object {
   const { description, content, jsonSchema, headers, ownHeaders } = shape
   const json = jsonSchema && { [JSON_TYPE]: { schema: jsonSchema } }
   return {
     description,
     headers: { ...headerReferences([...(headers ?? []), TRACE_HEADER]), ...ownHeaders },
-    ...(content === undefined ? {} : { content: { [content[0]]: { schema: content[1] }, ...json } })
+    content: content && { [content[0]]: { schema: content[1] }, ...json }
   }
 }
 
@@ -193,21 +191,15 @@ function headerReferences(names: readonly string[]): object {
 }
 
 /** Describes one error response per HTTP status, except for statuses already in `responses`. */
-function describeErrors(
-  codes: readonly Code[],
-  { responses, headers }: Endpoint
-): Record<string, object> {
+function describeErrors(codes: readonly Code[], { responses, headers }: Endpoint): object {
   // Error responses also carry the headers that travel in both directions, such as
   // `keymesh-session`.
   const echoedHeaders = Object.keys(headers).filter((name) => name in RESPONSE_HEADERS)
   const byStatus = Map.groupBy(new Set(codes), (code) => CODES[code].status)
-  const entries = [...byStatus]
-    .filter(([status]) => !(status in responses))
-    .map(
-      ([status, statusCodes]) =>
-        [String(status), describeError(statusCodes, echoedHeaders)] as const
-    )
-  return Object.fromEntries(entries)
+  const errors: Record<number, object> = {}
+  for (const [status, statusCodes] of byStatus)
+    if (!(status in responses)) errors[status] = describeError(statusCodes, echoedHeaders)
+  return errors
 }
 
 function describeError(codes: readonly Code[], echoedHeaders: readonly string[]): object {
@@ -216,30 +208,16 @@ function describeError(codes: readonly Code[], echoedHeaders: readonly string[])
     ...echoedHeaders,
     TRACE_HEADER
   ]
-  const code = { enum: codes }
+  const withCodes = { properties: { error: { properties: { code: { enum: codes } } } } }
+  const schema = { allOf: [{ $ref: '#/components/schemas/Problem' }, withCodes] }
   return {
     description: codes.map((name) => `\`${name}\`: ${CODES[name].advice}`).join(' '),
     headers: headerReferences(headers),
-    content: {
-      [JSON_TYPE]: {
-        schema: {
-          allOf: [
-            { $ref: '#/components/schemas/Problem' },
-            { properties: { error: { properties: { code } } } }
-          ]
-        }
-      }
-    }
+    content: { [JSON_TYPE]: { schema } }
   }
 }
 
-function headOperation(getOperation: object): object {
-  const { responses } = getOperation as {
-    readonly responses: Record<string, object>
-  }
-  const bare = Object.entries(responses).map(([status, response]) => {
-    const { content: _, ...rest } = response as { readonly content?: object }
-    return [status, rest]
-  })
-  return { ...getOperation, responses: Object.fromEntries(bare) }
+function withoutBodies(get: ReturnType<typeof operation>): object {
+  const responses = mapValues<object>(get.responses, (one) => ({ ...one, content: undefined }))
+  return { ...get, responses }
 }

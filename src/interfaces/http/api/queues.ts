@@ -1,15 +1,7 @@
 import { TTL_MS_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { bytes } from './scans.ts'
-import {
-  GET,
-  idempotencyKey,
-  respondsWith,
-  SESSION_HEADERS,
-  strictObject,
-  timeout,
-  wholeNumber
-} from './schemas.ts'
-import type { Endpoint } from './types.ts'
+import { GET, respondsWith, strictObject, timeout, WRITE_HEADERS, wholeNumber } from './schemas.ts'
+import type { Endpoints } from './types.ts'
 
 export const JOBS_LIMIT = wholeNumber(1, 1_000, 'The maximum number of jobs in the page.', {
   default: 100
@@ -34,7 +26,7 @@ const PAGE_QUERY = {
 const READ = { ...GET, errors: ['unavailable', 'timeout'] } as const
 
 const WRITE = {
-  headers: { ...SESSION_HEADERS, 'idempotency-key': idempotencyKey },
+  headers: WRITE_HEADERS,
   errors: ['contention', 'idempotency_reused', 'unavailable', 'timeout', 'unknown_outcome']
 } as const
 
@@ -130,4 +122,4 @@ export const QUEUE_ENDPOINTS = {
     path: '/v1/queues/{queue}/dead',
     summary: 'Discard a dead letter'
   }
-} as const satisfies Readonly<Record<string, Endpoint>>
+} as const satisfies Endpoints

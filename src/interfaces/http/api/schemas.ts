@@ -3,11 +3,10 @@ import {
   CONTENT_ENCODING_LENGTH_MAX,
   TIMEOUT_MS_DEFAULT,
   TIMEOUT_MS_MAX,
-  TTL_MS_MAX,
-  VALUE_BYTES_MAX
+  TTL_MS_MAX
 } from '../../../base/protocol/limits.ts'
 import { TOKEN_PATTERN } from '../session-token.ts'
-import type { Endpoint, Parameters, ResponseShape } from './types.ts'
+import type { Parameters } from './types.ts'
 
 export const revision = {
   type: 'integer',
@@ -16,13 +15,17 @@ export const revision = {
   description: 'The revision of the key; it increases with every write.'
 } as const
 
-const ms = { type: 'integer', minimum: 1 } as const
+export const ttl = wholeNumber(
+  1,
+  TTL_MS_MAX,
+  'The time to live in ms. By default the key does not expire.',
+  { unit: 'milliseconds' }
+)
 
-export const ttl = {
-  ...ms,
-  maximum: TTL_MS_MAX,
-  title: `a whole number of milliseconds from 1 to ${TTL_MS_MAX}`,
-  description: 'The time to live in ms. By default the key does not expire.'
+export const expiresIn = {
+  type: 'integer',
+  minimum: 0,
+  description: 'The remaining TTL in ms, if the key has one.'
 } as const
 
 export const keepTtl = {
@@ -48,34 +51,17 @@ export const COUNTER_FIELDS = {
   max: { ...safeInteger, description: 'A greater sum fails with `out_of_bounds`.' }
 } as const
 
-export const timeout = {
-  ...ms,
-  maximum: TIMEOUT_MS_MAX,
-  title: `a whole number of milliseconds from 1 to ${TIMEOUT_MS_MAX}`,
-  default: TIMEOUT_MS_DEFAULT,
-  description: 'The timeout in ms, counted from the arrival of the request headers.'
-} as const
+export const timeout = wholeNumber(
+  1,
+  TIMEOUT_MS_MAX,
+  'The timeout in ms, counted from the arrival of the request headers.',
+  { unit: 'milliseconds', default: TIMEOUT_MS_DEFAULT }
+)
 
 const encoding = {
   type: 'string',
   enum: ['base64url'],
   description: 'Keys are given in base64url without padding. By default they are UTF-8 text.'
-} as const
-
-const tag = '"(0|[1-9][0-9]{0,15})"'
-
-export const ifMatch = {
-  type: 'string',
-  pattern: `^${tag}$`,
-  title: 'one ETag returned by this API, with its double quotes (such as "17")',
-  description: 'Write only if the key is at this revision; `"0"` means that the key must not exist.'
-} as const
-
-export const writeIfNoneMatch = {
-  type: 'string',
-  pattern: '^\\*$',
-  title: '"*" in a write request',
-  description: 'With `*`, write only if the key does not exist.'
 } as const
 
 export const contentEncoding = {
@@ -93,12 +79,6 @@ export const idempotencyKey = {
   description:
     'For ten minutes, a retry with the same key returns the first response and is not applied ' +
     'again.'
-} as const
-
-export const readIfNoneMatch = {
-  type: 'string',
-  title: 'a list of ETags',
-  description: 'Respond with 304 if the ETag of the key is in this list.'
 } as const
 
 export const consistency = {
@@ -121,21 +101,11 @@ const session = {
     '`consistency=session`, a read returns nothing older than the client has seen.'
 } as const
 
-const byteCount = {
-  type: 'integer',
-  minimum: 0,
-  maximum: VALUE_BYTES_MAX,
-  title: `a whole number of bytes from 0 to ${VALUE_BYTES_MAX}`
-} as const
-
-export const PART_QUERY = {
-  offset: { ...byteCount, description: 'Skip this many bytes of the value.' },
-  length: { ...byteCount, description: 'Return at most this many bytes of the value.' }
-} as const satisfies Parameters
-
 export const KEY_QUERY = { timeout, encoding } as const satisfies Parameters
 
 export const SESSION_HEADERS = { 'keymesh-session': session } as const satisfies Parameters
+
+export const WRITE_HEADERS = { ...SESSION_HEADERS, 'idempotency-key': idempotencyKey } as const
 
 /** An endpoint that also serves HEAD. It takes no headers, unless it lists some. */
 export const GET = { method: 'GET', head: true, headers: {} } as const
@@ -192,13 +162,6 @@ export const RESPONSE_HEADERS = {
   }
 } as const
 
-const KEY_RESPONSE_HEADERS = [
-  'ETag',
-  'keymesh-revision',
-  'keymesh-expires-in',
-  'keymesh-session'
-] as const
-
 export const PROBLEM = strictObject(['error'], {
   error: strictObject(['code', 'message', 'outcome', 'retryable'], {
     code: { type: 'string', description: 'A stable error code; see docs/errors.md.' },
@@ -237,66 +200,6 @@ export const PROBLEM = strictObject(['error'], {
   })
 })
 
-export const GET_RESPONSE = {
-  description: 'The value.',
-  content: ['application/octet-stream', {}],
-  headers: [
-    ...KEY_RESPONSE_HEADERS,
-    'keymesh-size',
-    'keymesh-value-type',
-    'keymesh-staleness-ms',
-    'Content-Encoding'
-  ]
-} as const satisfies ResponseShape
-
-export const WRITE_RESPONSE = {
-  description: 'The write is durable on a majority of the replicas.',
-  content: json(strictObject(['revision'], { revision })),
-  headers: KEY_RESPONSE_HEADERS
-} as const satisfies ResponseShape
-
-export const INCREMENT_RESPONSE = {
-  description: 'The new value, which is durable on a majority of the replicas.',
-  content: json(strictObject(['value', 'revision'], { value: { type: 'integer' }, revision })),
-  headers: KEY_RESPONSE_HEADERS
-} as const satisfies ResponseShape
-
-export const DELETE_RESPONSE = {
-  description: 'Whether the key existed and, if so, the revision of the deletion.',
-  content: json({
-    oneOf: [
-      strictObject(['existed', 'revision'], { existed: { const: true }, revision }),
-      strictObject(['existed'], { existed: { const: false } })
-    ]
-  }),
-  headers: ['ETag', 'keymesh-revision', 'keymesh-session']
-} as const satisfies ResponseShape
-
-export const LIVENESS_RESPONSES = {
-  200: {
-    description: 'The process is alive.',
-    content: json({ type: 'object', required: ['live'], properties: { live: { const: true } } })
-  }
-} as const satisfies Endpoint['responses']
-
-export const READINESS_RESPONSES = {
-  200: {
-    description: 'The node is ready.',
-    content: json({ type: 'object', required: ['ready'], properties: { ready: { const: true } } })
-  },
-  503: {
-    description: 'The node is not ready; the body lists the reasons.',
-    content: json({
-      type: 'object',
-      required: ['ready', 'reasons'],
-      properties: {
-        ready: { const: false },
-        reasons: { type: 'array', minItems: 1, items: { type: 'string' } }
-      }
-    })
-  }
-} as const satisfies Endpoint['responses']
-
 export function strictObject<const R extends readonly string[], const P extends object>(
   required: R,
   properties: P
@@ -329,7 +232,11 @@ export function optionalJsonBody<const P extends object>(properties: P) {
   return { type: 'json', required: false, schema } as const
 }
 
-export const respondsWith = (description: string, schema: object, headers: string[] = []) => ({
+export const respondsWith = (
+  description: string,
+  schema: object,
+  headers: readonly string[] = []
+) => ({
   200: { description, content: json(schema), headers }
 })
 

@@ -1,6 +1,23 @@
 import { TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
-import { COUNTER_FIELDS, json, jsonBody, keepTtl, revision, strictObject, ttl } from './schemas.ts'
-import type { ResponseShape } from './types.ts'
+import {
+  COUNTER_FIELDS,
+  expiresIn,
+  GET,
+  jsonBody,
+  KEY_QUERY,
+  keepTtl,
+  respondsWith,
+  revision,
+  SESSION_HEADERS,
+  strictObject,
+  timeout,
+  ttl,
+  WRITE_HEADERS
+} from './schemas.ts'
+import type { Endpoints } from './types.ts'
+
+/** Fits the largest transaction (8 MiB) even if JSON escapes triple its size. */
+export const TRANSACTION_BODY_BYTES_MAX = 25 * 1024 * 1024
 
 const BYTES = 'a string or {"base64":"…"}'
 
@@ -108,12 +125,6 @@ export const TRANSACTION_BODY = jsonBody({
   }
 })
 
-const expiresIn = {
-  type: 'integer',
-  minimum: 0,
-  description: 'The remaining TTL in ms, if the key has one.'
-} as const
-
 const RESULT = {
   description:
     'The result of a put, an increment, a delete (of an existing or a missing key) or a get.',
@@ -142,40 +153,70 @@ const results = {
   description: 'One result for each operation that ran, in order.'
 }
 
-export const TRANSACTION_RESPONSE = {
-  description:
-    'The transaction ran atomically and is durable on a majority of the replicas of each ' +
-    'partition.',
-  content: json({
-    oneOf: [
-      strictObject(['id', 'committed', 'results'], {
-        id,
-        committed: { const: true, description: 'All conditions held, and `ops` ran.' },
-        results
-      }),
-      strictObject(['id', 'committed', 'failed', 'results'], {
-        id,
-        committed: { const: false, description: 'A condition failed, and `else` ran.' },
-        failed: {
-          type: 'array',
-          minItems: 1,
-          items: { type: 'integer', minimum: 0 },
-          description: 'The indexes in `if` of the conditions that failed.'
-        },
-        results
-      })
-    ]
-  }),
-  headers: ['keymesh-session']
-} as const satisfies ResponseShape
-
-export const TRANSACTION_STATE_RESPONSE = {
-  description: 'The state of the transaction; `unknown` if the cluster has no record of it.',
-  content: json(
-    strictObject(['id', 'state'], {
-      id: { type: 'string' },
-      state: { enum: ['pending', 'committed', 'aborted', 'unknown'] }
+const OUTCOME = {
+  oneOf: [
+    strictObject(['id', 'committed', 'results'], {
+      id,
+      committed: { const: true, description: 'All conditions held, and `ops` ran.' },
+      results
+    }),
+    strictObject(['id', 'committed', 'failed', 'results'], {
+      id,
+      committed: { const: false, description: 'A condition failed, and `else` ran.' },
+      failed: {
+        type: 'array',
+        minItems: 1,
+        items: { type: 'integer', minimum: 0 },
+        description: 'The indexes in `if` of the conditions that failed.'
+      },
+      results
     })
-  ),
-  headers: ['keymesh-session']
-} as const satisfies ResponseShape
+  ]
+}
+
+export const TRANSACTION_ENDPOINTS = {
+  txn: {
+    method: 'POST',
+    path: '/v1/txn',
+    summary: 'Read and write several keys atomically',
+    description:
+      'Transactions are strictly serializable across all keys. Each operation sees the effects ' +
+      'of the earlier ones.',
+    query: KEY_QUERY,
+    headers: WRITE_HEADERS,
+    body: TRANSACTION_BODY,
+    responses: respondsWith(
+      'The transaction ran atomically and is durable on a majority of the replicas of each ' +
+        'partition.',
+      OUTCOME,
+      ['keymesh-session']
+    ),
+    errors: [
+      'not_found',
+      'not_a_number',
+      'out_of_bounds',
+      'too_few_nodes',
+      'contention',
+      'idempotency_reused',
+      'unavailable',
+      'timeout',
+      'unknown_outcome'
+    ]
+  },
+  txnState: {
+    ...GET,
+    path: '/v1/txn/{id}',
+    summary: 'Get the state of a transaction',
+    query: { timeout },
+    headers: SESSION_HEADERS,
+    responses: respondsWith(
+      'The state of the transaction; `unknown` if the cluster has no record of it.',
+      strictObject(['id', 'state'], {
+        id: { type: 'string' },
+        state: { enum: ['pending', 'committed', 'aborted', 'unknown'] }
+      }),
+      ['keymesh-session']
+    ),
+    errors: ['unavailable', 'timeout']
+  }
+} as const satisfies Endpoints

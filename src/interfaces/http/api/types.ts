@@ -68,6 +68,9 @@ export interface ResponseShape {
   readonly ownHeaders?: Readonly<Record<string, object>>
 }
 
+/** `user` admits any authenticated caller. The route or its backend then checks the keys. */
+export type Permission = 'user' | 'monitor' | 'admin'
+
 export interface Endpoint {
   readonly method: Method
   /**
@@ -81,10 +84,21 @@ export interface Endpoint {
   readonly head?: true
   /** The endpoint skips the token and origin checks. */
   readonly anonymous?: true
+  /** See `permissionOf` for the default. */
+  readonly permission?: Permission
   readonly query: Parameters
   readonly headers: Parameters
   readonly body?: BodyShape
   /** Keyed by HTTP status. */
   readonly responses: Readonly<Record<number, ResponseShape>>
   readonly errors: readonly Code[]
+}
+
+/** By operation id. */
+export type Endpoints = Readonly<Record<string, Endpoint>>
+
+/** An endpoint of the cluster needs `monitor` to read and `admin` to change, unless it says so. */
+export function permissionOf({ permission, path, method }: Endpoint): Permission {
+  const ofCluster = method === 'GET' ? 'monitor' : 'admin'
+  return permission ?? (path.startsWith('/v1/cluster') ? ofCluster : 'user')
 }

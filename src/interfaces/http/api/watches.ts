@@ -2,7 +2,7 @@ import { KEY_HISTORY } from '../../../base/protocol/inspection/browsing.ts'
 import { limit } from './browsing.ts'
 import { RANGE } from './scans.ts'
 import { GET, KEY_QUERY, offByDefault, respondsWith, SESSION_HEADERS } from './schemas.ts'
-import type { Endpoint, ResponseShape } from './types.ts'
+import type { Endpoints, ResponseShape } from './types.ts'
 
 const WATCH_QUERY = {
   key: { type: 'string', title: 'a key', description: 'Watch this key only.' },
@@ -116,4 +116,4 @@ export const WATCH_ENDPOINTS = {
     responses: respondsWith('The versions, newest first.', KEY_HISTORY),
     errors: ['compacted', 'too_few_nodes', 'unavailable', 'timeout']
   }
-} as const satisfies Readonly<Record<string, Endpoint>>
+} as const satisfies Endpoints

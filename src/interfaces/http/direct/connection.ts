@@ -132,7 +132,9 @@ class DirectConnection {
     const cancel = routes.run(call, (response, output) => {
       if (this.#call !== call) return
       release()
-      metrics.recordDirect(call.endpoint, socket.writable ? response : undefined, startedAt)
+      const sent = socket.writable ? response : undefined
+      metrics.direct++
+      metrics.end(call.endpoint, sent?.status, sent?.code, startedAt)
       this.#finish(response, output)
     })
     if (this.#call === call) this.#cancel = cancel

@@ -38,7 +38,7 @@ const DELETE = { endpoint: 'delete', read: requestReader(API.delete) } as const
 
 /**
  * Gets, puts and deletes without `node:http`. A request that is invalid or unauthorized, or that
- * uses a session, a fence, an idempotency key or a content encoding, is left to `KEY_HANDLERS`.
+ * uses a session, a fence, an idempotency key or a content encoding, is left to `KEY_ROUTES`.
  */
 export class DirectRoutes {
   readonly #authorize: Authorize

@@ -1,7 +1,6 @@
 import type { KeyPermission } from '../../../base/protocol/access/policy.ts'
 import { errorOf, KeyMeshError } from '../../../base/protocol/errors.ts'
 import type { Identity, JsonKey } from '../../../base/protocol/inspection/api.ts'
-import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import type { Action } from '../../../core/auth/permissions.ts'
 import { keyText } from '../../../core/state/rows/row-keys.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
@@ -12,10 +11,9 @@ import { type KeyText, keyBytes, type LockFilter } from '../../inspection/querie
 import type { INSPECTION_API } from '../api/inspection.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
 import type { ValuesOf } from '../api/types.ts'
-import type { HttpRequest } from '../exchange.ts'
+import type { EndpointCall } from '../endpoint-call.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { decodeBound } from '../ranges.ts'
-import { traceOf } from '../tracing.ts'
 
 export type ViewerQuery = ValuesOf<typeof INSPECTION_API.listLocks.query>
 
@@ -28,10 +26,10 @@ export class Viewer implements KeyDisplay {
   readonly limit: number
   readonly prefix: KeyText
   readonly key: KeyText | undefined
+  readonly #timeoutMs: number
 
   /** Throws BadRequest, or KeyMeshError if the node has no cluster map. */
-  constructor(request: HttpRequest, query: ViewerQuery) {
-    const backend = request.backend()
+  constructor({ backend, options }: Pick<EndpointCall, 'backend' | 'options'>, query: ViewerQuery) {
     const { prefix = '', key, encoding, limit = PAGE_ENTRIES_DEFAULT } = query
     this.prefix = keyText(decodeBound(prefix, 'prefix', encoding))
     this.key = key && keyText(decodeBound(key, 'key', encoding))
@@ -39,7 +37,8 @@ export class Viewer implements KeyDisplay {
     this.backend = backend
     this.deps = backend.inspection
     this.query = query
-    this.trace = traceOf(request)
+    this.trace = options.trace
+    this.#timeoutMs = options.timeoutMs
     this.limit = limit
   }
 
@@ -52,7 +51,7 @@ export class Viewer implements KeyDisplay {
     this.backend.caller?.check([{ permission: 'read', key: keyBytes(key) }]) === undefined
 
   survey(): Survey {
-    return new Survey(this.deps, this.query.timeout ?? TIMEOUT_MS_DEFAULT)
+    return new Survey(this.deps, this.#timeoutMs)
   }
 
   /** Checks the permissions for `action`, runs it, and audits its outcome. */

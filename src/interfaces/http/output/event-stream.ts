@@ -5,8 +5,7 @@ import type { Failure } from '../../../base/protocol/errors.ts'
 import type { Source } from '../../backend/backend.ts'
 import type { HttpReply } from '../exchange.ts'
 import { probeOnHalfClose } from '../half-close.ts'
-import { recordErrorCode } from '../metrics.ts'
-import { errorResponseOf, sendError } from '../response.ts'
+import { failureResponse, sendError } from '../response.ts'
 import type { ResponseOutput } from './response-output.ts'
 import type { EventPart } from './watch-events.ts'
 import { WatchOutput } from './watch-output.ts'
@@ -144,8 +143,8 @@ export class EventStream {
       sendError(this.#reply, failed)
       return
     }
-    recordErrorCode(this.#response, failed.code)
-    const { body } = errorResponseOf(failed)
+    this.#reply.errorCode = failed.code
+    const { body } = failureResponse(failed)
     this.#write(`event: error\ndata: ${JSON.stringify(body)}\n\n`)
     this.end()
   }

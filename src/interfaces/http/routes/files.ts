@@ -25,7 +25,6 @@ import { targetOf } from '../output/response-output.ts'
 import { decodeParameter, requestReader } from '../request.ts'
 import { RequestInput } from '../request-input.ts'
 import { echoSessionToken, failureOfError, failureResponse, send } from '../response.ts'
-import { traceOf } from '../tracing.ts'
 
 const readGet = requestReader(API.getFile)
 const readPut = requestReader(API.putFile)
@@ -115,7 +114,7 @@ export class FileRoutes {
     { prefix = PREFIX_DEFAULT, timeout }: { readonly prefix?: string; readonly timeout?: number },
     input?: RequestInput
   ): Promise<Store> {
-    const kv = clientOf(request.backend(), traceOf(request))
+    const kv = clientOf(request.backend(), request.trace)
     return this.#stores.open(kv, { prefix, timeout, response, input })
   }
 
@@ -126,15 +125,13 @@ export class FileRoutes {
       // Log only the code of a KeyMeshError, because its message may contain the path, which is
       // user data.
       const reason = error instanceof KeyMeshError ? error.code : errorMessage(error)
-      if (isConnected)
-        this.#logger.log('warn', 'download failed', { reason, trace: traceOf(request) })
+      if (isConnected) this.#logger.log('warn', 'download failed', { reason, trace: request.trace })
       raw.destroy()
       return
     }
     discardBody(raw)
-    if (!(error instanceof KeyMeshError)) throw error
-    const response = failureResponse(failureOfError(error))
-    send(reply, error instanceof UnsatisfiableRangeError ? { ...response, status: 416 } : response)
+    if (!(error instanceof UnsatisfiableRangeError)) throw error
+    send(reply, { ...failureResponse(failureOfError(error)), status: 416 })
   }
 }
 

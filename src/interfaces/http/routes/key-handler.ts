@@ -10,6 +10,7 @@ import type {
   FencedOutcome
 } from '../../../client/operations/transactions/fenced-write.ts'
 import { costOfCall } from '../../../client/routing/calls/cost.ts'
+import { groupOf } from '../../../client/routing/calls/transaction-plan.ts'
 import type { CallOf, CallOutcome, ObservedGroup } from '../../../client/routing/calls/types.ts'
 import type { Backend } from '../../backend/backend.ts'
 import { admit } from '../admission.ts'
@@ -20,7 +21,13 @@ import { jsonReader } from '../json-body.ts'
 import { BudgetedRead } from '../output/budgeted-read.ts'
 import { type ResponseOutput, targetOf } from '../output/response-output.ts'
 import { failureResponse, type HttpSession, type ResponseParts } from '../response.ts'
-import { encodeToken, firstToken, hideExpired, inSession, stateAfter } from '../session-token.ts'
+import {
+  encodeToken,
+  firstToken,
+  hasSeenExpire,
+  readInSession,
+  stateAfter
+} from '../session-token.ts'
 import { TRACE_HEADER } from '../tracing.ts'
 import { incrementOf, putExpiryOf } from '../transaction-json.ts'
 import {
@@ -36,7 +43,7 @@ const readTouch = jsonReader(API.touch.body.schema)
 
 type Get = CallOf<'get'>
 
-/** A request for one key, from the direct connection or from `KEY_HANDLERS`. */
+/** A request for one key, from the direct connection or from `KEY_ROUTES`. */
 export interface KeyRequest {
   readonly backend: Backend
   readonly socket: Socket
@@ -115,14 +122,19 @@ function serve(request: KeyRequest, respond: Respond): Cancel {
 
 function serveGet(request: KeyRequest, get: Get, respond: Respond): Cancel {
   const { backend, socket, response, session, timeoutMs, trace } = request
-  const sessionCall = session && inSession(get, session.state, session.cluster)
-  const operation = sessionCall?.operation ?? get
+  const { readOptions, observedExpiry } =
+    session && get.consistency === 'session'
+      ? readInSession('session', session.state, [
+          groupOf(get.key, backend.map()?.settings.partitions ?? 1)
+        ])
+      : {}
+  const operation = readOptions ? { ...get, ...readOptions } : get
   let read: BudgetedRead<CallOutcome<'get'>> | undefined
-  const finish = (outcome: CallOutcome<'get'>): void =>
-    respond(
-      getResponse(request, get, hideExpired(outcome, sessionCall?.observedExpiry)),
-      read?.output
-    )
+  const finish = (outcome: CallOutcome<'get'>): void => {
+    const isGone = outcome.ok && outcome.record && hasSeenExpire(outcome.record, observedExpiry)
+    const visible = isGone ? { ...outcome, record: undefined } : outcome
+    respond(getResponse(request, get, visible), read?.output)
+  }
   if (response?.req.method === 'HEAD') return backend.call(operation, { timeoutMs, trace }, finish)
   read = new BudgetedRead(
     response ? targetOf(backend.output, response) : { budget: backend.output, socket },

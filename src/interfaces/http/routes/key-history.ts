@@ -14,14 +14,13 @@ import { NO_MAP } from '../../backend/backend.ts'
 import { contextOf } from '../../backend/client.ts'
 import { API } from '../api/table.ts'
 import { typeOfChange } from '../change-json.ts'
-import type { HttpReply, HttpRequest } from '../exchange.ts'
+import type { EndpointCall } from '../endpoint-call.ts'
+import { JSON_TYPE } from '../exchange.ts'
 import { BudgetedRead, NO_BUDGET } from '../output/budgeted-read.ts'
 import { jsonStream } from '../output/json-stream.ts'
 import { targetOf } from '../output/response-output.ts'
 import { bytesOfReply } from '../output/watch-output.ts'
-import { keyRequestReader } from '../request.ts'
 import { sendError } from '../response.ts'
-import { traceOf } from '../tracing.ts'
 import { valueTypeOf } from './key-responses.ts'
 
 /** A search holds its result and one reply, however many changes it passes. */
@@ -29,19 +28,16 @@ const HELD_BYTES_MAX = 10 * 1024 * 1024
 
 type Done = (outcome: KeyHistoryOutcome) => void
 
-const read = keyRequestReader(API.keyHistory)
-
-export function getKeyHistory(request: HttpRequest, reply: HttpReply): void {
-  const backend = request.backend()
-  const { key, query, timeoutMs } = read(request)
+export function keyHistory(call: EndpointCall<'keyHistory'>): void {
+  const { reply, backend, key, query } = call
+  const { timeoutMs, trace } = call.options
   const { limit = API.keyHistory.query.limit.default, before } = query
   const map = backend.map()
   const done: Done = (outcome) => {
     const changes = outcome.ok ? outcome.changes : []
     // The polls of a search count only for what they read of the history.
     backend.caller?.charge(1, sumOf(changes, bytesOfChange))
-    if (outcome.ok)
-      reply.type('application/json; charset=utf-8').send(jsonStream(bodyOf(outcome, backend.map())))
+    if (outcome.ok) reply.type(JSON_TYPE).send(jsonStream(bodyOf(outcome, backend.map())))
     else sendError(reply, outcome.failure)
   }
   const start = (remainingMs: number, mayHold: MayHold, finish: Done): Cancel => {
@@ -54,7 +50,7 @@ export function getKeyHistory(request: HttpRequest, reply: HttpReply): void {
       finish({ ok: false, failure: NO_BUDGET })
     })
     const search = { map, key, limit, before, sendPoll, timeoutMs: remainingMs }
-    const cancel = spawn(readKeyHistory(contextOf(backend, traceOf(request)), search), finish)
+    const cancel = spawn(readKeyHistory(contextOf(backend, trace), search), finish)
     return cancel
   }
   const search = new BudgetedRead(targetOf(backend.output, reply.raw), {

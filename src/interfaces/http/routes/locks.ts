@@ -15,14 +15,10 @@ import { releaseGrant } from '../../../client/operations/locks/lock-acquire.ts'
 import type { Grant, LockOutcome, LockSpec } from '../../../client/operations/locks/lock-renewal.ts'
 import type { CallOutcome, RequestOptions } from '../../../client/routing/calls/types.ts'
 import type { Backend } from '../../backend/backend.ts'
-import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
-import { readBody } from '../body.ts'
-import type { HttpReply, HttpRequest } from '../exchange.ts'
+import type { EndpointCall } from '../endpoint-call.ts'
 import { afterProbe, probeOnHalfClose, sendInterim } from '../half-close.ts'
-import { idempotentRequestOf, readIdempotencyKey } from '../idempotency.ts'
-import { JSON_BYTES_MAX, jsonReader } from '../json-body.ts'
-import { keyRequestReader } from '../request.ts'
+import { idempotentRequestOf } from '../idempotency.ts'
 import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
 import {
   type Change,
@@ -32,17 +28,6 @@ import {
   type StoredResponse,
   serveChange
 } from '../stored-responses.ts'
-import { traceOf } from '../tracing.ts'
-
-const READERS = {
-  lock: keyRequestReader(API.lock),
-  keepLock: keyRequestReader(API.keepLock),
-  unlock: keyRequestReader(API.unlock),
-  lockState: keyRequestReader(API.lockState)
-} as const
-
-const readLock = jsonReader(API.lock.body.schema)
-const readRenewal = jsonReader(API.keepLock.body.schema)
 
 type OnDone = (outcome: ChangeOutcome) => void
 
@@ -53,67 +38,55 @@ const UNEXPECTED_RESULT = failure(
   'unknown'
 )
 
-export const LOCK_HANDLERS = { lock, keepLock, unlock, lockState }
+export const LOCK_ROUTES = { lock, keepLock, unlock, lockState }
 
-function lock(request: HttpRequest, reply: HttpReply): void {
-  const { key, headers, timeoutMs } = READERS.lock(request)
-  const idempotencyKey = readIdempotencyKey(request, headers)
-  const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
-  readBody(reply, limits, (body, remainingMs) => {
-    const json = readLock(body)
-    const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, limit } = json
-    const { shared = limit !== undefined } = json
-    if (!shared && limit !== undefined)
-      throw new BadRequest('a lock with a limit is shared; omit shared')
-    const owner = ownerOf(json.owner)
-    const spec = { key, isInternal: false, shared, limit, ttlMs: ttl, waitMs: wait, owner }
-    const backend = request.backend()
-    const options = { timeoutMs: remainingMs, trace: traceOf(request) }
-    const parameters = { ttl, shared, owner, limit }
-    const idempotency = idempotentRequestOf(idempotencyKey, 'lock', key, parameters)
-    const run: Change['run'] = (finish) =>
-      idempotency === undefined
-        ? acquireWhileConnected(reply, backend, { spec, options }, finish)
-        : runInterruptible(acquireIdempotent(backend, idempotency, spec, options), finish)
-    serveChange(reply, { idempotency: undefined, run }, options)
-  })
+function lock(call: EndpointCall<'lock'>): void {
+  const { backend, key, options } = call
+  const json = call.json()
+  const { ttl = LOCK_TTL_MS_DEFAULT, wait = LOCK_WAIT_MS_DEFAULT, limit } = json
+  const { shared = limit !== undefined } = json
+  if (!shared && limit !== undefined)
+    throw new BadRequest('a lock with a limit is shared; omit shared')
+  const owner = ownerOf(json.owner)
+  const spec = { key, isInternal: false, shared, limit, ttlMs: ttl, waitMs: wait, owner }
+  const idempotency = idempotentRequestOf(call, key, { ttl, shared, owner, limit })
+  const run: Change['run'] = (finish) =>
+    idempotency === undefined
+      ? acquireWhileConnected(call, spec, finish)
+      : runInterruptible(acquireIdempotent(backend, idempotency, spec, options), finish)
+  serveChange(call, { run })
 }
 
-function keepLock(request: HttpRequest, reply: HttpReply): void {
-  const { key, headers, timeoutMs } = READERS.keepLock(request)
-  const idempotencyKey = readIdempotencyKey(request, headers)
-  const limits = { bytesMax: JSON_BYTES_MAX, timeoutMs }
-  readBody(reply, limits, (body, remainingMs) => {
-    const { token, ttl } = readRenewal(body)
-    const renewal = { key, isInternal: false, number: token, ttlMs: ttl }
-    const backend = request.backend()
-    const idempotency = idempotentRequestOf(idempotencyKey, 'keepLock', key, { token, ttl })
-    const once = onceOf(backend, idempotency)
-    const options = { timeoutMs: remainingMs, trace: traceOf(request), ...once }
-    const run: Change['run'] = (finish) => renewLock(backend, renewal, options, finish)
-    serveChange(reply, { idempotency, run }, options)
-  })
+function keepLock(call: EndpointCall<'keepLock'>): void {
+  const { backend, key } = call
+  const { token, ttl } = call.json()
+  const renewal = { key, isInternal: false, number: token, ttlMs: ttl }
+  const idempotency = idempotentRequestOf(call, key, { token, ttl })
+  const options = { ...call.options, ...onceOf(backend, idempotency) }
+  serveChange(call, { idempotency, run: (finish) => renewLock(backend, renewal, options, finish) })
 }
 
-function unlock(request: HttpRequest, reply: HttpReply): void {
-  const { key, query, headers, timeoutMs } = READERS.unlock(request)
-  const { token } = query
+function unlock(call: EndpointCall<'unlock'>): void {
+  const { backend, key } = call
+  const { token } = call.query
   if (token === undefined)
     throw new BadRequest('token is missing; add ?token= with the token of the lock')
-  const backend = request.backend()
-  const idempotencyKey = readIdempotencyKey(request, headers)
-  const idempotency = idempotentRequestOf(idempotencyKey, 'unlock', key, { token })
-  const options = { timeoutMs, trace: traceOf(request), ...onceOf(backend, idempotency) }
-  const run: Change['run'] = (finish) => releaseLock(backend, { key, token }, options, finish)
-  serveChange(reply, { idempotency, run }, options)
+  const idempotency = idempotentRequestOf(call, key, { token })
+  const options = { ...call.options, ...onceOf(backend, idempotency) }
+  const operation = { type: 'release', isInternal: false, key, token } as const
+  const run: Change['run'] = (finish) =>
+    backend.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
+      if (!outcome.ok) return finish(outcome)
+      const [{ type }, groups] = [outcome.result, [outcome]]
+      if (type === 'released') return finish({ ok: true, groups, body: { released: true } })
+      finish({ ok: false, groups, failure: type === 'lost' ? LOST : UNEXPECTED_RESULT })
+    })
+  serveChange(call, { idempotency, run })
 }
 
-function lockState(request: HttpRequest, reply: HttpReply): void {
-  const { key, timeoutMs } = READERS.lockState(request)
-  const backend = request.backend()
+function lockState({ reply, backend, key, options }: EndpointCall<'lockState'>): void {
   const session = readSession(reply, backend)
   const operation = { kind: 'lock-view', key, isInternal: false } as const
-  const options = { timeoutMs, trace: traceOf(request) }
   runCancellable<CallOutcome<'lock-view'>>(
     reply,
     (finish) => backend.call(operation, options, finish),
@@ -130,11 +103,11 @@ function lockState(request: HttpRequest, reply: HttpReply): void {
  * lock if it was already granted.
  */
 function acquireWhileConnected(
-  { raw }: HttpReply,
-  backend: Backend,
-  { spec, options }: { readonly spec: LockSpec; readonly options: RequestOptions },
-  finish: Parameters<Change['run']>[0]
+  { reply, backend, options }: EndpointCall<'lock'>,
+  spec: LockSpec,
+  finish: OnDone
 ): Cancel {
+  const { raw } = reply
   probeOnHalfClose(raw, () => {
     // Send a 1xx response to test whether the client is still connected. HTTP/1.0 has no 1xx
     // responses, so treat such a client as disconnected.
@@ -225,20 +198,5 @@ function renewLock(
     const [status] = result.statuses
     if (status?.type !== 'held') return finish({ ok: false, groups, failure: LOST })
     finish({ ok: true, groups, body: { token, ttl: status.ttlMs ?? renewal.ttlMs } })
-  })
-}
-
-function releaseLock(
-  backend: Backend,
-  lock: { readonly key: Uint8Array; readonly token: number },
-  options: RequestOptions,
-  finish: OnDone
-): Cancel {
-  const operation = { type: 'release', isInternal: false, ...lock } as const
-  return backend.call({ kind: 'mutate-lock', operation }, options, (outcome) => {
-    if (!outcome.ok) return finish(outcome)
-    const [{ type }, groups] = [outcome.result, [outcome]]
-    if (type === 'released') return finish({ ok: true, groups, body: { released: true } })
-    finish({ ok: false, groups, failure: type === 'lost' ? LOST : UNEXPECTED_RESULT })
   })
 }

@@ -3,7 +3,7 @@ import { type Coroutine, runInterruptible, suspend } from '../../../base/platfor
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { NO_BYTES, utf8 } from '../../../base/protocol/bytes.ts'
 import { errorOf, failure, KeyMeshError } from '../../../base/protocol/errors.ts'
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
+import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { JOB_KEYS } from '../../../base/protocol/queue/jobs.ts'
 import type { CallOptions } from '../../../client/api/key-api.ts'
 import { bytes } from '../../../client/codecs/codecs.ts'
@@ -16,21 +16,19 @@ import { encodeTraceContext, traceTtlOf } from '../../../layers/queue/trace-cont
 import type { Backend, OperationOptions } from '../../backend/backend.ts'
 import { clientOf } from '../../backend/client.ts'
 import { JOBS_LIMIT, type QUEUE_ENDPOINTS } from '../api/queues.ts'
-import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
-import { readBody } from '../body.ts'
+import type { EndpointCall, Routes } from '../endpoint-call.ts'
 import type { HttpReply } from '../exchange.ts'
 import {
   digestOfTransaction,
   type IdempotencyKey,
   idempotentRequestOf,
   markRepeatable,
-  readIdempotencyKey,
   transactIdempotent,
   withInnerKey
 } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
-import { decodeParameter, requestReader } from '../request.ts'
+import { decodeParameter } from '../request.ts'
 import { DISCONNECTED } from '../request-input.ts'
 import { failureOfError, runCancellable, sendError } from '../response.ts'
 import {
@@ -40,17 +38,8 @@ import {
   serveChange,
   storingResponse
 } from '../stored-responses.ts'
-import { parseTraceId, traceOf } from '../tracing.ts'
+import { parseTraceId } from '../tracing.ts'
 import { ScanSlots } from './scan-slots.ts'
-
-const READERS = {
-  add: requestReader(API.addJob),
-  count: requestReader(API.countJobs),
-  pendingJobs: requestReader(API.pendingJobs),
-  deadLetters: requestReader(API.deadLetters),
-  retry: requestReader(API.retryJob),
-  discard: requestReader(API.discardJob)
-} as const
 
 /** A page of jobs ends when its values and errors have reached this size. */
 const PAGE_BYTES = 256 * 1024
@@ -60,14 +49,9 @@ const BUSY = failure(
 )
 const TIMED_OUT = failure('timeout', 'the queue was not read in time; retry with a longer timeout')
 
+type QueueCall = EndpointCall<keyof typeof QUEUE_ENDPOINTS>
 type Finish = (outcome: ChangeOutcome) => void
 type Use = (jobs: Queue<Uint8Array>, options: CallOptions) => Promise<object>
-
-interface QueueRequest {
-  readonly query: { readonly prefix?: string }
-  readonly timeoutMs: number
-  readonly backend?: Backend
-}
 
 interface NewJob {
   /** The prefix of the queue's keys. */
@@ -79,55 +63,41 @@ interface NewJob {
   readonly idempotencyKey: IdempotencyKey | undefined
 }
 
-export class QueueRoutes {
+export class QueueRoutes implements Routes<keyof typeof QUEUE_ENDPOINTS> {
   /** The pages of scans are outside the output budget, so reads take turns. */
-  readonly #slots = new ScanSlots(realClock, realTimers)
+  readonly #slots = new ScanSlots(BUSY)
   #added = 0
-
-  handle(name: keyof typeof QUEUE_ENDPOINTS, reply: HttpReply): void {
-    if (name === 'addJob') this.#add(reply)
-    else if (name === 'retryJob') this.#removeDead('retry', reply)
-    else if (name === 'discardJob') this.#removeDead('discard', reply)
-    else if (name !== 'countJobs') this.#list(name, reply)
-    else this.#read(reply, READERS.count(reply.request), (jobs, options) => jobs.counts(options))
-  }
 
   /**
    * With an idempotency key, it first stores the job's id as the response, so that every repeat
    * writes the same keys. That write is then applied once, even if this node crashes in between.
    */
-  #add(reply: HttpReply): void {
-    const { request } = reply
-    const { query, headers, timeoutMs } = READERS.add(request)
-    const { delay: delayMs = 0 } = query
-    const prefix = prefixOf(reply, query)
-    const backend = request.backend()
-    const idempotencyKey = readIdempotencyKey(request, headers)
-    const limits = { bytesMax: VALUE_BYTES_MAX, timeoutMs }
-    readBody(reply, limits, (value, remainingMs) => {
-      const options = { timeoutMs: remainingMs, trace: traceOf(request) }
-      const id = newJobId(clientOf(backend).runtime, delayMs, this.#added++)
-      const job = {
-        prefix,
-        id,
-        value,
-        delayMs,
-        idempotencyKey,
-        traceContext: traceContextOf(reply)
-      }
-      const run = (finish: Finish) => runInterruptible(addJob(backend, job, options), finish)
-      serveChange(reply, { idempotency: undefined, run }, options)
-    })
+  addJob(call: EndpointCall<'addJob'>): void {
+    const { backend, options, idempotencyKey, body: value } = call
+    const { delay: delayMs = 0 } = call.query
+    const prefix = prefixOf(call)
+    const id = newJobId(clientOf(backend).runtime, delayMs, this.#added++)
+    const traceContext = traceContextOf(call.reply)
+    const job = { prefix, id, value, delayMs, idempotencyKey, traceContext }
+    serveChange(call, { run: (finish) => runInterruptible(addJob(backend, job, options), finish) })
   }
 
-  #list(call: 'pendingJobs' | 'deadLetters', reply: HttpReply): void {
-    const parsed = READERS[call](reply.request)
-    const { after, limit = JOBS_LIMIT.default } = parsed.query
-    this.#read(reply, parsed, async (jobs, options) => {
+  countJobs(call: QueueCall): void {
+    this.#read(call, (jobs, options) => jobs.counts(options))
+  }
+
+  readonly pendingJobs = this.#list.bind(this)
+  readonly deadLetters = this.pendingJobs
+  readonly retryJob = removeDead
+  readonly discardJob = removeDead
+
+  #list(call: EndpointCall<'pendingJobs' | 'deadLetters'>): void {
+    const { after, limit = JOBS_LIMIT.default } = call.query
+    this.#read(call, async (jobs, options) => {
       const entries: { readonly id: string }[] = []
       let size = 0
       const start = after === undefined ? {} : { after: unescapeId(after) }
-      for await (const { id, value, ...details } of jobs[call]({ ...options, ...start })) {
+      for await (const { id, value, ...details } of jobs[call.endpoint]({ ...options, ...start })) {
         if (entries.length === limit || size >= PAGE_BYTES)
           return { entries, next: entries.at(-1)?.id }
         const entry = { id: escapeId(id), value: jsonBytes(value), ...details }
@@ -138,67 +108,56 @@ export class QueueRoutes {
     })
   }
 
-  #removeDead(call: 'retry' | 'discard', reply: HttpReply): void {
-    const { request } = reply
-    const { query, headers, timeoutMs } = READERS[call](request)
-    const { id } = query
-    if (id === undefined) throw new BadRequest('id is missing; give the id of a dead letter')
-    const backend = request.backend()
-    const idempotencyKey = readIdempotencyKey(request, headers)
-    const prefix = utf8(prefixOf(reply, query))
-    const idempotency = idempotentRequestOf(idempotencyKey, `${call}Job`, prefix, { id })
-    const run: Change['run'] = (finish) => {
-      const use: Use = async (jobs, options) => ({
-        existed: await jobs[call](unescapeId(id), options)
+  #read(call: QueueCall, use: Use): void {
+    prefixOf(call)
+    const read = (remainingMs: number, finish: Finish): Cancel => {
+      const stopTimer = realTimers.after(remainingMs, () => stop.abort(errorOf(TIMED_OUT)))
+      const stop = useQueue(call, use, (outcome) => {
+        stopTimer()
+        finish(outcome)
       })
-      const storing = storingResponse(backend, idempotency, { existed: true })
-      const stop = this.#start(reply, { query, timeoutMs, backend: storing }, use, finish)
       return () => stop.abort(errorOf(DISCONNECTED))
     }
-    serveChange(reply, { idempotency, run }, { timeoutMs, trace: traceOf(request) })
-  }
-
-  #read(reply: HttpReply, request: QueueRequest, use: Use): void {
-    prefixOf(reply, request.query)
-    const start = (finish: Finish): Cancel =>
-      this.#slots.acquire(
-        request.timeoutMs,
-        (remainingMs, leave) => {
-          const stopTimer = realTimers.after(remainingMs, () => stop.abort(errorOf(TIMED_OUT)))
-          const stop = this.#start(reply, request, use, (outcome) => {
-            stopTimer()
-            leave()
-            finish(outcome)
-          })
-          return () => stop.abort(errorOf(DISCONNECTED))
-        },
-        () => finish({ ok: false, failure: BUSY })
-      )
-    runCancellable(reply, start, (outcome) => {
-      if (outcome.ok) reply.send(outcome.body)
-      else sendError(reply, outcome.failure)
+    const start = (finish: Finish): Cancel => this.#slots.run(call.options.timeoutMs, read, finish)
+    runCancellable(call.reply, start, (outcome) => {
+      if (outcome.ok) call.reply.send(outcome.body)
+      else sendError(call.reply, outcome.failure)
     })
   }
+}
 
-  /** Runs `use` with the caller's permissions. Aborting the result cancels it. */
-  #start(reply: HttpReply, parsed: QueueRequest, use: Use, finish: Finish) {
-    const { request } = reply
-    const { query, timeoutMs, backend = request.backend() } = parsed
-    const stop = new AbortController()
-    const run = async (): Promise<object> => {
-      const kv = clientOf(backend, traceOf(request)).namespace(query.prefix ?? '')
-      const jobs = queue(kv, nameOf(reply), { codec: bytes })
-      return await use(jobs, { signal: stop.signal, timeout: timeoutMs })
-    }
-    run().then(
-      (body) => finish({ ok: true, body, groups: [] }),
-      (error: unknown) => {
-        if (!(error instanceof KeyMeshError)) throw error
-        finish({ ok: false, failure: failureOfError(error) })
-      }
-    )
-    return stop
+function removeDead(call: EndpointCall<'retryJob' | 'discardJob'>): void {
+  const { id } = call.query
+  if (id === undefined) throw new BadRequest('id is missing; give the id of a dead letter')
+  const idempotency = idempotentRequestOf(call, utf8(prefixOf(call)), { id })
+  const use: Use = async (jobs, options) => ({
+    existed: await jobs[call.endpoint === 'retryJob' ? 'retry' : 'discard'](unescapeId(id), options)
+  })
+  const run: Change['run'] = (finish) => {
+    const backend = storingResponse(call.backend, idempotency, { existed: true })
+    const stop = useQueue({ ...call, backend }, use, finish)
+    return () => stop.abort(errorOf(DISCONNECTED))
   }
+  serveChange(call, { idempotency, run })
+}
+
+/** Runs `use` with the caller's permissions. Aborting the result cancels it. */
+function useQueue(call: QueueCall, use: Use, finish: Finish): AbortController {
+  const { backend, query, options } = call
+  const stop = new AbortController()
+  const run = async (): Promise<object> => {
+    const kv = clientOf(backend, options.trace).namespace(query.prefix ?? '')
+    const jobs = queue(kv, nameOf(call), { codec: bytes })
+    return await use(jobs, { signal: stop.signal, timeout: options.timeoutMs })
+  }
+  run().then(
+    (body) => finish({ ok: true, body, groups: [] }),
+    (error: unknown) => {
+      if (!(error instanceof KeyMeshError)) throw error
+      finish({ ok: false, failure: failureOfError(error) })
+    }
+  )
+  return stop
 }
 
 function* addJob(
@@ -214,7 +173,10 @@ function* addJob(
   }
   if (idempotencyKey === undefined)
     return yield* suspend<ChangeOutcome>((done) => writeJob(backend, job, options, done))
-  const idempotency = idempotentRequestOf(idempotencyKey, 'addJob', job.value, { prefix, delayMs })
+  const idempotency = idempotentRequestOf({ idempotencyKey, endpoint: 'addJob' }, job.value, {
+    prefix,
+    delayMs
+  })
   const chooseId: Change['run'] = (done) => {
     done({ ok: true, body: { id: job.id }, groups: [] })
     return () => {}
@@ -276,16 +238,11 @@ function traceContextOf({ request }: HttpReply): Uint8Array | undefined {
   return encodeTraceContext({ traceparent, ...(typeof tracestate === 'string' && { tracestate }) })
 }
 
-/** Returns the prefix of the queue's keys. Throws BadRequest if there can be no such queue. */
-function prefixOf(reply: HttpReply, { prefix = '' }: QueueRequest['query']): string {
-  try {
-    const full = prefix + prefixOfQueue(nameOf(reply))
-    checkOnePartition(utf8(full))
-    return full
-  } catch (error) {
-    if (!(error instanceof KeyMeshError)) throw error
-    throw new BadRequest(error.message)
-  }
+/** Returns the prefix of the queue's keys. Throws if there can be no such queue. */
+function prefixOf(call: QueueCall): string {
+  const prefix = (call.query.prefix ?? '') + prefixOfQueue(nameOf(call))
+  checkOnePartition(utf8(prefix))
+  return prefix
 }
 
-const nameOf = ({ request }: HttpReply): string => decodeParameter(request, 'name')
+const nameOf = ({ reply }: QueueCall): string => decodeParameter(reply.request, 'name')

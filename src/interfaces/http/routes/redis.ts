@@ -7,26 +7,21 @@ import type { RemoteRedis } from '../../../client/redis/remote-call.ts'
 import type { ValuePage } from '../../../client/redis/value-reader.ts'
 import type { MayHold } from '../../../client/routing/calls/types.ts'
 import type { Backend } from '../../backend/backend.ts'
-import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
-import type { HttpReply, HttpRequest } from '../exchange.ts'
+import type { EndpointCall } from '../endpoint-call.ts'
+import { JSON_TYPE } from '../exchange.ts'
 import { redisJson } from '../json-bytes.ts'
 import { BudgetedRead } from '../output/budgeted-read.ts'
 import { targetOf } from '../output/response-output.ts'
-import { requestReader } from '../request.ts'
 import { failureResponse, type ResponseParts, send } from '../response.ts'
-import { traceOf } from '../tracing.ts'
 import { decodeUrlKey } from '../url-keys.ts'
 
-const readRequest = requestReader(API.redisValue)
 const remotes = new WeakMap<Backend, RemoteRedis>()
 
-const JSON_TYPE = 'application/json; charset=utf-8'
-
-export async function getRedisValue(request: HttpRequest, reply: HttpReply): Promise<void> {
-  const backend = request.backend()
-  const { query, timeoutMs } = readRequest(request)
-  const [, databaseText, keyText] = /^(\d{1,2})\/(.*)$/s.exec(request.parameter) ?? []
+export async function redisValue(call: EndpointCall<'redisValue'>): Promise<void> {
+  const { reply, backend, query } = call
+  const { timeoutMs, trace } = call.options
+  const [, databaseText, keyText] = /^(\d{1,2})\/(.*)$/s.exec(reply.request.parameter) ?? []
   const database = Number(databaseText)
   if (keyText === undefined || database >= DATABASES) {
     throw new BadRequest(`the path must be /v1/redis/N/KEY, with N from 0 to ${DATABASES - 1}`)
@@ -37,7 +32,6 @@ export async function getRedisValue(request: HttpRequest, reply: HttpReply): Pro
   // Import on first use, so that a node that serves no Redis keys never loads the Redis modules.
   const { readValue } = await import('../../../client/redis/value-reader.ts')
   const remote = await remoteOf(backend)
-  const trace = traceOf(request)
   const missing = failure('not_found', `the key does not exist in database ${database}`)
   const start = (remainingMs: number, mayHold: MayHold, end: (response: ResponseParts) => void) => {
     const read = readValue(remote, { database, key, ...part }, { timeoutMs: remainingMs, trace })

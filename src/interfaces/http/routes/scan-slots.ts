@@ -1,5 +1,7 @@
-import type { Cancel, Clock, Timers } from '../../../base/platform/clock.ts'
+import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
 import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
+import { realClock, realTimers } from '../../../base/platform/system.ts'
+import type { Failed, Failure } from '../../../base/protocol/errors.ts'
 
 /**
  * How many scans over many partitions run at once. One such scan can fill a node's guaranteed share
@@ -7,38 +9,40 @@ import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
  */
 const ACTIVE_MAX = 1
 
-/** Starts a scan, which must call `done` when it ends. */
-type StartScan = (timeoutMs: number, done: () => void) => Cancel
-
 /**
  * A FIFO queue for wide scans, which cover so many partitions that they take seconds. If they ran
  * concurrently, they would slow each other down until all of them timed out.
  */
 export class ScanSlots {
-  readonly #clock: Clock
-  readonly #timers: Timers
+  readonly #busy: Failure
+  readonly #deps: TimeDeps
   readonly #slots = new Semaphore(ACTIVE_MAX)
 
-  constructor(clock: Clock, timers: Timers) {
-    this.#clock = clock
-    this.#timers = timers
+  constructor(busy: Failure, deps: TimeDeps = { clock: realClock, timers: realTimers }) {
+    this.#busy = busy
+    this.#deps = deps
   }
 
-  /** Calls `start` when a slot is free, or `onTimeout` if none is free within `timeoutMs`. */
-  acquire(timeoutMs: number, start: StartScan, onTimeout: () => void): Cancel {
-    const deadline = this.#clock.monotonic() + timeoutMs
-    const leave = (): void => this.#slots.leave(slot)
-    const stopTimer = this.#timers.after(timeoutMs, () => {
-      leave()
-      onTimeout()
-    })
+  /** Calls `start` when a slot is free. `done` gets `busy` if none is free within `timeoutMs`. */
+  run<Outcome>(
+    timeoutMs: number,
+    start: (remainingMs: number, finish: (outcome: Outcome) => void) => Cancel,
+    done: (outcome: Outcome | Failed) => void
+  ): Cancel {
+    const { clock, timers } = this.#deps
+    const deadline = clock.monotonic() + timeoutMs
+    const finish = (outcome: Outcome | Failed): void => {
+      this.#slots.leave(slot)
+      done(outcome)
+    }
+    const stopTimer = timers.after(timeoutMs, () => finish({ ok: false, failure: this.#busy }))
     let cancel: Cancel = () => {
       stopTimer()
-      leave()
+      this.#slots.leave(slot)
     }
     const begin = (): void => {
       stopTimer()
-      cancel = start(Math.max(1, deadline - this.#clock.monotonic()), leave)
+      cancel = start(Math.max(1, deadline - clock.monotonic()), finish)
     }
     const slot = this.#slots.acquire(begin) as Slot
     if (slot.state === 'granted') begin()

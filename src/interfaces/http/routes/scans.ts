@@ -12,7 +12,6 @@ import type { IdempotentRequest } from '../../../base/protocol/commands/idempote
 import { failure } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
-import { isKnownExpired } from '../../../base/protocol/reads/read.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../../../base/protocol/reads/scan.ts'
 import { groupsOf, type KeyRange } from '../../../client/calls/arguments.ts'
 import { type CountOutcome, countRange } from '../../../client/operations/scans/count-range.ts'
@@ -25,22 +24,19 @@ import type { CallOutcome, MayHold, RequestOptions } from '../../../client/routi
 import { type GroupsQuery, pagesOfGroups } from '../../../client/routing/merged-scans.ts'
 import { deleteRangeAction } from '../../../core/auth/rules.ts'
 import { type Backend, NO_MAP } from '../../backend/backend.ts'
-import { loginOf } from '../access/credentials.ts'
 import { PAGE_ENTRIES_DEFAULT } from '../api/scans.ts'
-import { API } from '../api/table.ts'
 import { BadRequest } from '../bad-request.ts'
-import type { HttpReply, HttpRequest } from '../exchange.ts'
-import { idempotentRequestOf, readIdempotencyKey, withInnerKey } from '../idempotency.ts'
+import type { EndpointCall } from '../endpoint-call.ts'
+import { JSON_TYPE } from '../exchange.ts'
+import { idempotentRequestOf, withInnerKey } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { BudgetedRead } from '../output/budgeted-read.ts'
 import { jsonSizeOf, jsonStream } from '../output/json-stream.ts'
 import { ResponseOutput, targetOf } from '../output/response-output.ts'
 import { encodeCursor, rangeOf, remainingSpan } from '../ranges.ts'
-import { requestReader } from '../request.ts'
 import { advanceSession, readSession, runCancellable, sendError } from '../response.ts'
-import { scanInSession } from '../session-token.ts'
+import { hasSeenExpire, readInSession } from '../session-token.ts'
 import { type Change, type ChangeOutcome, runChange, serveChange } from '../stored-responses.ts'
-import { traceOf } from '../tracing.ts'
 import type { Encoding } from '../url-keys.ts'
 import { ScanSlots } from './scan-slots.ts'
 
@@ -52,11 +48,6 @@ const ENVELOPE_BYTES = 8 * 1024
 /** A page with a larger value is serialized as the client reads it. */
 const STREAMED_VALUE_BYTES_MIN = 64 * 1024
 
-const READERS = {
-  scan: requestReader(API.scan),
-  count: requestReader(API.count),
-  deleteRange: requestReader(API.deleteRange)
-} as const
 const BUSY = failure(
   'overloaded',
   'the scan timed out waiting for other large scans on this node; retry later or with a ' +
@@ -77,75 +68,53 @@ interface PageFormat {
 }
 
 export class ScanRoutes {
-  readonly #list: (reply: HttpReply) => Promise<void>
-  readonly #slots = new ScanSlots(realClock, realTimers)
+  readonly #slots = new ScanSlots(BUSY)
   /** The pages of a count are outside the output budget, so counts take turns. */
-  readonly #countSlots = new ScanSlots(realClock, realTimers)
+  readonly #countSlots = new ScanSlots(BUSY)
 
-  /** `list` serves the scans that have a delimiter. */
-  constructor(list: (reply: HttpReply) => Promise<void>) {
-    this.#list = list
-  }
-
-  read(request: HttpRequest, reply: HttpReply): void | Promise<void> {
-    const { query } = READERS.scan(request)
-    if (query.delimiter !== undefined) return this.#list(reply)
+  read(call: EndpointCall<'scan'>): void {
+    const { reply, backend, query } = call
     if (query.partialAfter !== undefined) throw new BadRequest('partialAfter needs a delimiter')
     const { encoding, cursor = '', keysOnly = false, reverse = false } = query
     const { consistency = 'strong', limit = PAGE_ENTRIES_DEFAULT } = query
     const range = rangeOf(query, encoding)
     const span = cursor === '' ? range.span : remainingSpan(range.span, cursor, reverse)
-    const backend = request.backend()
     const session = readSession(reply, backend)
     const groups = groupsIn(backend, { ...range, span })
     if (groups === undefined) return sendError(reply, NO_MAP)
-    const isSession = consistency === 'session'
-    const { readOptions, observedExpiry } = isSession
-      ? scanInSession(session.state, groups)
-      : { readOptions: { consistency }, observedExpiry: undefined }
+    const { readOptions, observedExpiry } = readInSession(consistency, session.state, groups)
     const scan = { groups, span, reverse, keysOnly, limit, ...readOptions }
     const { timeout = Math.max(TIMEOUT_MS_DEFAULT, groups.length * TIMEOUT_MS_PER_GROUP) } = query
     runCancellable<MergedPage>(
       reply,
-      (finish) => this.#scanWithinBudget(reply, scan, timeout, finish),
+      (finish) => this.#scanWithinBudget(call, scan, timeout, finish),
       (page) => {
-        if (!page.ok) {
-          sendError(reply, page.failure)
-          return
-        }
+        if (!page.ok) return sendError(reply, page.failure)
         const isEventual = consistency === 'eventual'
         advanceSession(reply, session, page.groups, isEventual)
         if (isEventual) {
           reply.header('keymesh-staleness-ms', String(page.stalenessMs))
         }
-        const entries = page.entries.filter(
-          (entry) => observedExpiry === undefined || !isKnownExpired(entry, observedExpiry)
-        )
+        const entries = page.entries.filter((entry) => !hasSeenExpire(entry, observedExpiry))
         const output = ResponseOutput.of(targetOf(backend.output, reply.raw))
         const body = encodePage({ ...page, entries }, { reverse, keysOnly, encoding }, output)
-        reply.type('application/json; charset=utf-8').send(body)
+        reply.type(JSON_TYPE).send(body)
       }
     )
   }
 
-  count(request: HttpRequest, reply: HttpReply): void {
-    const { query, timeoutMs } = READERS.count(request)
-    const backend = request.backend()
+  count({ reply, backend, query, options: { timeoutMs, trace } }: EndpointCall<'count'>): void {
     const range = rangeOf(query, query.encoding)
     const groups = groupsIn(backend, range)
     if (groups === undefined) return sendError(reply, NO_MAP)
     const scan = { groups, span: range.span, consistency: 'strong' } as const
     const deadline = realClock.monotonic() + timeoutMs
-    const options = { timeoutMs, deadline, trace: traceOf(request) }
+    const options = { timeoutMs, deadline, trace }
     const start = (finish: (outcome: CountOutcome) => void): Cancel =>
-      this.#countSlots.acquire(
+      this.#countSlots.run<CountOutcome>(
         timeoutMs,
-        (_, done) =>
-          countRange(contextOf(backend), scan, options, (outcome) => {
-            done()
-            finish(outcome)
-          }),
-        () => finish({ ok: false, failure: BUSY })
+        (_, done) => countRange(contextOf(backend), scan, options, done),
+        finish
       )
     runCancellable(reply, start, (outcome) => {
       if (outcome.ok) reply.send({ count: outcome.count })
@@ -153,65 +122,42 @@ export class ScanRoutes {
     })
   }
 
-  delete(request: HttpRequest, reply: HttpReply): void {
-    const { query, headers, timeoutMs } = READERS.deleteRange(request)
-    const { prefix = '', encoding } = query
+  delete(call: EndpointCall<'deleteRange'>): void {
+    const { reply, backend, options } = call
+    const { prefix = '', encoding } = call.query
     // Reject an empty prefix. Otherwise an unset variable in a user's script would delete all keys.
     if (prefix === '')
       throw new BadRequest('prefix is missing or empty; give the prefix of the keys to delete')
-    const backend = request.backend()
-    const idempotencyKey = readIdempotencyKey(request, headers)
     const { span, ...range } = rangeOf({ prefix }, encoding)
     const groups = groupsIn(backend, { ...range, span })
     if (groups === undefined) return sendError(reply, NO_MAP)
-    const options = { timeoutMs, trace: traceOf(request) }
     // Authorize the whole range first, so that no refusal comes after some keys were deleted.
-    const refusal = loginOf(request.raw)?.caller.authorize(deleteRangeAction(span), options.trace)
-    if (refusal !== undefined) {
-      sendError(reply, refusal)
-      return
-    }
-    const idempotency = idempotentRequestOf(idempotencyKey, 'deleteRange', span.start, {})
+    const refusal = reply.request.login?.caller.authorize(deleteRangeAction(span), options.trace)
+    if (refusal !== undefined) return sendError(reply, refusal)
+    const idempotency = idempotentRequestOf(call, span.start, {})
     const run: Change['run'] = (finish) =>
       runInterruptible(deleteOnce(backend, { groups, span }, idempotency, options), finish)
-    serveChange(reply, { idempotency, run }, options)
+    serveChange(call, { idempotency, run })
   }
 
   #scanWithinBudget(
-    { request, raw }: HttpReply,
+    { reply, backend, options: { trace } }: EndpointCall<'scan'>,
     scan: Parameters<typeof scanPage>[1],
     timeoutMs: number,
     finish: (page: MergedPage) => void
   ): Cancel {
-    const backend = request.backend()
-    const trace = traceOf(request)
-    return new BudgetedRead<MergedPage>(targetOf(backend.output, raw), {
+    const isWide = scan.groups.length > PAGES_IN_FLIGHT_MAX
+    return new BudgetedRead<MergedPage>(targetOf(backend.output, reply.raw), {
       timeoutMs,
       start: (remainingMs, mayHold, end) => {
         const context = countingContext(backend, scan.groups.length, mayHold)
-        return this.#scan(context, scan, { timeoutMs: remainingMs, trace }, end)
+        const read = (timeoutMs: number, done: typeof end): Cancel =>
+          scanPage(context, scan, { timeoutMs, trace }, done)
+        return isWide ? this.#slots.run<MergedPage>(remainingMs, read, end) : read(remainingMs, end)
       },
       done: finish,
       fail: (failed) => finish({ ok: false, failure: failed })
     }).start()
-  }
-
-  #scan(
-    context: ScanContext,
-    scan: Parameters<typeof scanPage>[1],
-    options: Parameters<typeof scanPage>[2],
-    finish: (page: MergedPage) => void
-  ): Cancel {
-    if (scan.groups.length <= PAGES_IN_FLIGHT_MAX) return scanPage(context, scan, options, finish)
-    return this.#slots.acquire(
-      options.timeoutMs,
-      (timeoutMs, done) =>
-        scanPage(context, scan, { ...options, timeoutMs }, (page) => {
-          done()
-          finish(page)
-        }),
-      () => finish({ ok: false, failure: BUSY })
-    )
   }
 }
 

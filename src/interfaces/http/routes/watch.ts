@@ -10,25 +10,20 @@ import { parseMomentCursor } from '../../../client/operations/moments/moment-cur
 import type { PollSender } from '../../../client/operations/watches/watch-polls.ts'
 import type { WatchSpec } from '../../../client/operations/watches/watcher.ts'
 import { usageOf } from '../../../core/server/shares/shares.ts'
-import { API } from '../api/table.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
-import type { HttpReply, HttpRequest } from '../exchange.ts'
+import type { EndpointCall } from '../endpoint-call.ts'
+import type { HttpReply } from '../exchange.ts'
 import { EventStream, type OpenEvents, startEventStream } from '../output/event-stream.ts'
 import { END_ID, feedEvents } from '../output/feed-events.ts'
 import { ResponseOutput, targetOf } from '../output/response-output.ts'
 import { SharedPolls } from '../output/shared-polls.ts'
 import { watchEvents } from '../output/watch-events.ts'
 import { rangeOf } from '../ranges.ts'
-import { requestReader } from '../request.ts'
-import { traceOf } from '../tracing.ts'
 import { decodeUrlKey, type Encoding } from '../url-keys.ts'
 import { openAt, startOf } from './watch-start.ts'
 
 const WATCHES_MAX = 1_200
 const TOO_MANY = `this node has reached its limit of ${WATCHES_MAX} open watches; use another node`
-
-const readWatch = requestReader(API.watch)
-const readChanges = requestReader(API.changes)
 
 /** Watches and change feeds, which count towards the same limit. */
 export class WatchRoutes {
@@ -37,26 +32,26 @@ export class WatchRoutes {
   readonly #polls = new SharedPolls(realTimers)
   #isClosed = false
 
-  watch(request: HttpRequest, reply: HttpReply): void {
-    const { query, headers, timeoutMs } = readWatch(request)
+  watch({ reply, query, headers, options }: EndpointCall<'watch'>): void {
+    const { timeoutMs, trace } = options
     const { encoding, initial, previous = false } = query
     const { from, since: text } = startOf(query, headers['last-event-id'])
     const spec = { ...watchTarget(query, encoding), timeoutMs, from, initial, previous }
     this.#serve(reply, (output, onUpdate) => {
-      const backend = request.backend()
+      const backend = reply.request.backend()
       const sendPoll: PollSender = (poll, send, done) =>
         output.send(poll, (each, finish) => this.#polls.send(each, send, finish), done)
       const senders = { sendPoll, sendScan: output.send }
       return openAt(backend, { name: 'since', text, timeoutMs, onUpdate }, (since) => {
-        const watch = backend.watch({ ...spec, ...senders, since }, onUpdate, traceOf(request))
+        const watch = backend.watch({ ...spec, ...senders, since }, onUpdate, trace)
         const format = { encoding, map: () => backend.map() }
         return watch && watchEvents(watch, format, (change) => output.onTaken(change))
       })
     })
   }
 
-  changes(request: HttpRequest, reply: HttpReply): void {
-    const { query, headers, timeoutMs } = readChanges(request)
+  changes({ reply, query, headers, options }: EndpointCall<'changes'>): void {
+    const { timeoutMs, trace } = options
     const { encoding, initial = false, previous = true } = query
     const { from, since: text } = startOf(query, headers['last-event-id'])
     if (query.until !== undefined && (initial || (!from && text === undefined)))
@@ -67,13 +62,13 @@ export class WatchRoutes {
       throw new BadRequest(`from must be the cursor of a feed or snapshot, not ${quoteValue(from)}`)
     const spec = { ...watchTarget(query, encoding), timeoutMs, initial, previous }
     this.#serve(reply, (_, onUpdate) => {
-      const backend = request.backend()
+      const backend = reply.request.backend()
       const partitions = spec.groupsOf(backend.map()?.settings.partitions ?? 1).length
       const output = (): ResponseOutput => this.#outputOf(reply)
       const format = { encoding, map: () => backend.map() }
       const open = (moments: Pick<FeedSpec, 'from' | 'until'>) =>
         feedEvents({ partitions, format, output, onUpdate }, (limits) =>
-          backend.changes({ ...spec, ...limits, ...moments }, onUpdate, traceOf(request))
+          backend.changes({ ...spec, ...limits, ...moments }, onUpdate, trace)
         )
       return openAt(backend, { name: 'since', text, timeoutMs, onUpdate }, (since) =>
         openAt(backend, { name: 'until', text: query.until, timeoutMs, onUpdate }, (until) =>

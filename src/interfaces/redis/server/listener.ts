@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import net, { type AddressInfo, type Socket } from 'node:net'
 import { totalmem } from 'node:os'
 import tls from 'node:tls'
+import { listenerUrl } from '../../../base/platform/listener-url.ts'
 import type { Logger } from '../../../base/platform/logger.ts'
 import { progressOf } from '../../../base/platform/socket-progress.ts'
 import type { Certificates } from '../../../base/transport/tls/certificates.ts'
@@ -89,8 +90,7 @@ export class RedisListener {
 
   get url(): URL {
     const { address, certificates } = this.#options
-    const host = address.host.includes(':') ? `[${address.host.replace(/%.*/, '')}]` : address.host
-    return new URL(`${certificates === undefined ? 'redis' : 'rediss'}://${host}:${this.#port}`)
+    return listenerUrl(certificates === undefined ? 'redis' : 'rediss', address.host, this.#port)
   }
 
   serve(deps: Omit<ServerDeps, 'port' | 'runId' | 'clientsMax' | 'processStats'>): void {

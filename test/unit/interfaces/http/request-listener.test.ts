@@ -22,7 +22,7 @@ async function serve(get: Handler) {
   const access = new HttpAccess(backend, '127.0.0.1', undefined, trusted)
   const listener = requestListener({
     pipeline: new RequestPipeline(),
-    metrics: new HttpMetrics(logger),
+    metrics: new HttpMetrics(),
     trusted,
     access,
     handlers: { get } as Handlers,

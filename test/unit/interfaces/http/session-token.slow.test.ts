@@ -8,10 +8,9 @@ import type { HttpServer } from '../../../../src/interfaces/http/server.ts'
 import {
   decodeToken,
   encodeToken,
-  hideExpired,
-  inSession,
+  hasSeenExpire,
+  readInSession,
   type SessionState,
-  scanInSession,
   stateAfter,
   TOKEN_LENGTH_MAX,
   TOKEN_PATTERN
@@ -22,15 +21,12 @@ import { FakeBackend, startTestServer, viewOf } from './fake-backend.ts'
 const CLUSTER_ID = '0123456789abcdef0123456789abcdef'
 const OTHER_CLUSTER_ID = 'fedcba9876543210fedcba9876543210'
 
-const clusterOf = (id = CLUSTER_ID) => {
-  return { id, map: () => ({ settings: { partitions: 4_096 } }) }
-}
 const minAppliedOf = (token: string | undefined, id: string) => decodeToken(token, id).minApplied
 const tokenAfter = (
   minApplied: SessionState['minApplied'],
   id: string,
   observed: Parameters<typeof stateAfter>[1][number]
-): string => encodeToken(stateAfter({ minApplied }, [observed]), clusterOf(id)) ?? ''
+): string => encodeToken(stateAfter({ minApplied }, [observed]), id) ?? ''
 
 const number = fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER })
 const seen = fc.record({
@@ -167,7 +163,7 @@ test('with 1,000 partitions, tokens stay short and session reads monotonic', asy
         const observed = groups.map((group) => {
           const latest = (committed.get(group) ?? 1_000_000) + (kind === 'write' ? 1 : 0)
           committed.set(group, latest)
-          const options = scanInSession(state, [group]).readOptions
+          const options = readInSession('session', state, [group]).readOptions
           const replica = Math.max(latest - behind, options.minApplied?.get(group)?.applied ?? 0)
           const isFollowerRead =
             isEventual || (kind === 'session' && options.consistency === 'session')
@@ -177,7 +173,7 @@ test('with 1,000 partitions, tokens stay short and session reads monotonic', asy
           seenOf.set(group, Math.max(seen, applied))
           return { group, applied }
         })
-        token = encodeToken(stateAfter(state, observed, isEventual), clusterOf()) ?? ''
+        token = encodeToken(stateAfter(state, observed, isEventual), CLUSTER_ID) ?? ''
         expect(token.length).toBeLessThanOrEqual(TOKEN_LENGTH_MAX)
         expect(token).toMatch(new RegExp(TOKEN_PATTERN))
       }
@@ -190,7 +186,7 @@ const many = Array.from({ length: 4_096 }, (_, i) => ({ group: i + 1, applied: 1
 
 test('a token that would be too long gets version 2', () => {
   const state = stateAfter({ minApplied: new Map() }, many)
-  expect(encodeToken(state, clusterOf())).toMatch(/^2\./)
+  expect(encodeToken(state, CLUSTER_ID)).toMatch(/^2\./)
 })
 
 test('a key seen to expire stays absent after its group is omitted', () => {
@@ -199,22 +195,15 @@ test('a key seen to expire stays absent after its group is omitted', () => {
     { group: 4_000, applied: 9, observedExpiry }
   ])
   const state = decodeToken(
-    encodeToken(stateAfter(afterExpiry, many.slice(0, 3_000)), clusterOf()),
+    encodeToken(stateAfter(afterExpiry, many.slice(0, 3_000)), CLUSTER_ID),
     CLUSTER_ID
   )
   expect(state.omitted).toEqual({ observedExpiry })
-  const map = () => undefined
-  const read = { kind: 'get', key: Uint8Array.of(1), consistency: 'session' } as const
-  const call = inSession(read, state, { id: CLUSTER_ID, map })
-  expect(call).toEqual({ operation: { ...read, consistency: 'strong' }, observedExpiry })
-  const response = { ok: true, kind: 'get', group: 4_000, applied: 9, stalenessMs: 0 } as const
+  const read = readInSession('session', state, [4_000])
+  expect(read).toEqual({ readOptions: { consistency: 'strong' }, observedExpiry })
   const record = { value: Uint8Array.of(1), revision: 7, expiresAt: 5_000, expiresInMs: 3 }
-  expect(hideExpired({ ...response, record }, call.observedExpiry)).toEqual({
-    ...response,
-    record: undefined
-  })
-  const later = { ...response, record: { ...record, revision: 8 } }
-  expect(hideExpired(later, call.observedExpiry)).toBe(later)
+  expect(hasSeenExpire(record, read.observedExpiry)).toBe(true)
+  expect(hasSeenExpire({ ...record, revision: 8 }, read.observedExpiry)).toBe(false)
 })
 
 let server: HttpServer

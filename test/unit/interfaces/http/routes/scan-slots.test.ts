@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Cancel } from '../../../../../src/base/platform/clock.ts'
+import { failure } from '../../../../../src/base/protocol/errors.ts'
 import { ScanSlots } from '../../../../../src/interfaces/http/routes/scan-slots.ts'
 import { Simulator } from '../../../../../src/testing/simulation/simulator.ts'
 
@@ -9,7 +10,7 @@ const WORK_MS = 1_000
 class Fixture {
   readonly sim = new Simulator('slots')
   readonly process = this.sim.spawn('node')
-  readonly slots = new ScanSlots(this.process.clock, this.process.timers)
+  readonly slots = new ScanSlots(failure('overloaded', 'busy'), this.process)
   readonly ended: string[] = []
   readonly #active = new Map<string, { leftMs: number; done: () => void }>()
 
@@ -39,7 +40,9 @@ class Fixture {
         if (this.#active.delete(name)) done()
       }
     }
-    return this.slots.acquire(timeoutMs, start, () => this.ended.push(`${name} is late`))
+    return this.slots.run<void>(timeoutMs, start, (failed) => {
+      if (failed !== undefined) this.ended.push(`${name} is late`)
+    })
   }
 
   advance(ms: number): void {
