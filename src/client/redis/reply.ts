@@ -51,6 +51,10 @@ export function isArrayReply(reply: Reply): reply is readonly Reply[] {
   return Array.isArray(reply)
 }
 
+export function isErrorReply(reply: Reply): reply is { kind: 'error'; text: ByteString } {
+  return isTagged(reply) && reply.kind === 'error'
+}
+
 export function isTagged(reply: Reply): reply is TaggedReply {
   return typeof reply === 'object' && reply !== null && !Array.isArray(reply)
 }
@@ -90,4 +94,8 @@ export interface Blocked {
   readonly timeoutReply: Reply
   /** The reply inside `MULTI` and scripts, where commands do not wait. */
   readonly immediateReply: Reply
+}
+
+export function fieldsReply(fields: Readonly<Record<string, Reply>>): Reply {
+  return mapReply(Object.entries(fields).flat())
 }

@@ -13,7 +13,14 @@ import {
   NO_PLACEMENTS,
   redisKeyOf
 } from '../../client/redis/key-layout.ts'
-import { type Argv, type ByteString, errorReply, OK, type Reply } from '../../client/redis/reply.ts'
+import {
+  type Argv,
+  type ByteString,
+  errorReply,
+  isArrayReply,
+  OK,
+  type Reply
+} from '../../client/redis/reply.ts'
 import type { AccessControl } from '../../core/auth/access-control.ts'
 import type { Replica } from '../../core/replication/replica.ts'
 import { changedKey } from '../../core/state/keys/keys.ts'
@@ -23,7 +30,7 @@ import { CommandTable } from './evaluation/commands.ts'
 import { eventMessages, formatEventFlags, parseEventFlags } from './evaluation/keyspace-events.ts'
 import { TimeSequence } from './evaluation/time-sequence.ts'
 import { TimeSlices } from './evaluation/time-slices.ts'
-import type { NodeListener, OnReply, RedisExecutor, RedisSession } from './executor/api.ts'
+import type { OnReply, RedisSession } from './executor/api.ts'
 import { type Announcement, Broadcast, type BroadcastDeps } from './executor/broadcast.ts'
 import { CatalogStore } from './executor/catalog-store.ts'
 import type { ExecutorDeps } from './executor/deps.ts'
@@ -68,9 +75,15 @@ export interface RedisPlatform {
   readonly workers: Workers
 }
 
-/**
- * The interval at which a node reads the settings, in case it missed a change.
- */
+/** The callbacks through which a node's Redis server receives cluster-wide messages and queries. */
+interface NodeListener {
+  /** Delivers a message to this node's subscribers, and returns their number. */
+  onMessage(channel: ByteString, message: ByteString, isSharded: boolean): number
+  /** Answers `queryNodes`. */
+  onQuery(query: Argv): Reply
+}
+
+/** The interval at which a node reads the settings, in case it missed a change. */
 const REFRESH_MS = 5_000
 const EXPIRED_MESSAGES_PER_FRAME = 512
 const INVALID_EVENT_FLAGS = errorReply(
@@ -79,10 +92,11 @@ const INVALID_EVENT_FLAGS = errorReply(
 )
 
 /** Everything that a node does for Redis commands, apart from speaking the protocol. */
-export class RedisService implements RedisExecutor {
+export class RedisService {
   readonly leader: LeaderService
   readonly broadcast: Broadcast
   readonly databaseSizes: DatabaseSizes
+  /** The sums over the calls of this node's connections. */
   readonly lookups = { hits: 0, misses: 0 }
   readonly #node: RedisDeps
   readonly #deps: ExecutorDeps
@@ -147,6 +161,7 @@ export class RedisService implements RedisExecutor {
     node.nodeReplicas.watches.listeners.add((replica, change) => this.#onChange(replica, change))
   }
 
+  /** The commands that a session accepts, by their names in lower case. */
   get commands(): ReadonlyMap<string, CommandSpec> {
     return this.#deps.commands.specs
   }
@@ -159,6 +174,7 @@ export class RedisService implements RedisExecutor {
     this.#deps.keyCounts.stats(done)
   }
 
+  /** The stored form of a Redis key, by the database placements that this node currently knows. */
   storedKey(database: number, key: ByteString): Uint8Array {
     return toBytes(this.#deps.settings.layout.storedKey(database, key))
   }
@@ -168,20 +184,29 @@ export class RedisService implements RedisExecutor {
     this.#messageOrder.start()
   }
 
-  queryNodes(argv: Argv, done: (replies: readonly Reply[]) => void): void {
-    this.#deps.context.timers.soon(() => this.broadcast.announce({ type: 'query', argv }, done))
+  /** Concatenates the answers of all reachable nodes that have a listener, including this one. */
+  async queryNodes<Item extends Reply>(argv: Argv): Promise<Item[]> {
+    const answers = await new Promise<readonly Reply[]>((resolve) =>
+      this.#node.context.timers.soon(() =>
+        this.broadcast.announce({ type: 'query', argv }, resolve)
+      )
+    )
+    return answers.filter(isArrayReply).flat() as Item[]
   }
 
+  /** The term in which this node leads the database's home partition, or 0 if it does not. */
   leaderTerm(database: number): number {
     const { nodeReplicas, partitions } = this.#node
     const replica = nodeReplicas.get(new KeyLayout(NO_PLACEMENTS, partitions()).homeGroup(database))
     return replica?.isLeader ? replica.term : 0
   }
 
-  checkQuorum(done: (hasQuorum: boolean) => void): void {
-    this.#deps.settings.refresh((failed) => done(failed === undefined))
+  /** Whether this node can make a strong read. */
+  hasQuorum(): Promise<boolean> {
+    return new Promise((resolve) => this.#deps.settings.refresh((failed) => resolve(!failed)))
   }
 
+  /** The cluster's `notify-keyspace-events`, or an error. */
   keyspaceEvents(done: OnReply): void {
     const cache = this.#deps.settings
     cache.refresh((failed) =>
@@ -199,6 +224,7 @@ export class RedisService implements RedisExecutor {
     else this.#deps.settings.update((settings) => ({ ...settings, events }), onStored)
   }
 
+  /** Deletes the stored scripts and function libraries whose catalog names start with `prefix`. */
   clearCatalog(prefix: string, done: OnReply): void {
     this.#deps.settings.refresh((failed) => {
       if (failed !== undefined) return done(failureReply(failed))

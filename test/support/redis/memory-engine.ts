@@ -58,7 +58,8 @@ export class MemoryEngine implements Rows {
   }
 
   #openKeyspace(): Keyspace {
-    return new Keyspace(this, {
+    const keyspace = new Keyspace(this)
+    keyspace.hooks = {
       onRead: () => {},
       onChange: () => {},
       onExpectedWrite: () => {},
@@ -69,7 +70,8 @@ export class MemoryEngine implements Rows {
       onEvent: (database, eventClass, event, key) => {
         if (eventClass !== 'm') this.events.push(`${database} ${event} ${key}`)
       }
-    })
+    }
+    return keyspace
   }
 
   #openDatabase(index: number): DatabaseRows {

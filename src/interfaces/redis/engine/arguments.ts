@@ -1,3 +1,4 @@
+import { DATABASES } from '../../../base/protocol/redis/databases.ts'
 import { type ByteString, ReplyError } from '../../../client/redis/reply.ts'
 import { INT64_MAX, INT64_MIN, parseDouble, parseInt64, parseInteger } from './numbers.ts'
 
@@ -42,6 +43,11 @@ export function int64(text: ByteString, error = NOT_AN_INTEGER): bigint {
 
 export function double(text: ByteString, error = NOT_A_FLOAT): number {
   return parseDouble(text) ?? fail(error)
+}
+
+export function parseDatabase(text: ByteString): number {
+  const database = integer(text)
+  return database >= 0 && database < DATABASES ? database : fail('ERR DB index is out of range')
 }
 
 /** Returns the one of `keywords` that equals `text`, ignoring case, or fails with `error`. */

@@ -33,7 +33,7 @@ export function isBlocked(result: Reply | Blocked): result is Blocked {
   return typeof result === 'object' && (result as Blocked | null)?.kind === 'blocked'
 }
 
-export function hasValidArity({ arity }: CommandSpec, argv: Argv): boolean {
+export function hasValidArity({ arity }: Pick<CommandSpec, 'arity'>, argv: Argv): boolean {
   return arity < 0 ? argv.length >= -arity : argv.length === arity
 }
 

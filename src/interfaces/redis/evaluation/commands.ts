@@ -8,11 +8,18 @@ import {
   type Reply,
   statusReply
 } from '../../../client/redis/reply.ts'
-import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../engine/arguments.ts'
+import {
+  ArgumentReader,
+  fail,
+  failArity,
+  integer,
+  parseDatabase,
+  SYNTAX_ERROR
+} from '../engine/arguments.ts'
 import { type CommandSpec, commandKeys, type DataCommand } from '../engine/command.ts'
 import { DATA_COMMANDS } from '../engine/command-table.ts'
+import { subcommands } from '../engine/subcommands.ts'
 import { slotOf } from '../key-slot.ts'
-import { subcommands } from '../subcommands.ts'
 import type { ScanReply, ScanRequest } from './call-scans.ts'
 import type { CallSubscriptions } from './call-subscriptions.ts'
 import type { CallContext, ContextCommand } from './context.ts'
@@ -68,7 +75,7 @@ const DATABASE_COMMANDS: readonly (readonly [
   flags: readonly string[],
   run: Run
 ])[] = [
-  ['keys', 'generic', 2, READ, (context, argv) => keysOf(context, argv[1])],
+  ['keys', 'generic', 2, READ, keys],
   ['scan', 'generic', -2, READ, scan],
   ['randomkey', 'generic', 1, READ, randomKey],
   ['dbsize', 'server', 1, READ, (context) => context.countKeys()],
@@ -163,7 +170,7 @@ export function isStatus(reply: Reply, text: string): boolean {
   return isTagged(reply) && reply.kind === 'status' && reply.text === text
 }
 
-function keysOf(context: DatabaseContext, pattern = '*'): readonly ByteString[] {
+function keys(context: DatabaseContext, [, pattern = '*']: Argv): Reply {
   return context.listKeys(context.database, pattern)
 }
 
@@ -218,9 +225,7 @@ function publish(context: DatabaseContext, argv: Argv, isSharded: boolean): Repl
 }
 
 function select(context: DatabaseContext, [, index = '']: Argv): Reply {
-  const database = integer(index)
-  if (database < 0 || database >= DATABASES) fail('ERR DB index is out of range')
-  context.database = database
+  context.database = parseDatabase(index)
   return OK
 }
 

@@ -1,8 +1,5 @@
 import type { Reservation } from '../../../base/platform/output-budget.ts'
-import type { Lookups } from '../../../client/redis/call.ts'
 import type { Argv, ByteString, Reply } from '../../../client/redis/reply.ts'
-import type { CommandSpec } from '../engine/command.ts'
-import type { KeyspaceStats } from './key-counts.ts'
 
 export type OnReply = (reply: Reply) => void
 
@@ -65,39 +62,4 @@ export interface RedisSession {
   unblock(reply?: Reply, done?: OnUnblocked): boolean
   /** Drops the commands that have not started. No callback is called afterwards. */
   close(): void
-}
-
-/** The callbacks through which a node's Redis server receives cluster-wide messages and queries. */
-export interface NodeListener {
-  /** Delivers a message to this node's subscribers, and returns their number. */
-  onMessage(channel: ByteString, message: ByteString, isSharded: boolean): number
-  /** Answers `queryNodes`. */
-  onQuery(query: Argv): Reply
-}
-
-/** Runs Redis commands in the cluster. Each node has one. */
-export interface RedisExecutor {
-  /** The commands that `run` and `exec` accept, by their names in lower case. */
-  readonly commands: ReadonlyMap<string, CommandSpec>
-  /** The sums over the calls of this node's connections. */
-  readonly lookups: Lookups
-  openSession(): RedisSession
-  keyspaceStats(done: (stats: KeyspaceStats) => void): void
-  /**
-   * Returns the key under which a Redis key is stored, using the database placements that this node
-   * currently knows.
-   */
-  storedKey(database: number, key: ByteString): Uint8Array
-  listen(listener: NodeListener): void
-  /** Collects the answers of all reachable nodes that have a listener, including this one. */
-  queryNodes(query: Argv, done: (replies: readonly Reply[]) => void): void
-  /** The term in which this node leads the database's home partition, or 0 if it does not. */
-  leaderTerm(database: number): number
-  /** Reports whether this node can make a strong read. */
-  checkQuorum(done: (hasQuorum: boolean) => void): void
-  /** The cluster's `notify-keyspace-events`, or an error. */
-  keyspaceEvents(done: OnReply): void
-  setKeyspaceEvents(flags: ByteString, done: OnReply): void
-  /** Deletes the stored scripts and function libraries whose catalog names start with `prefix`. */
-  clearCatalog(prefix: string, done: OnReply): void
 }

@@ -3,7 +3,7 @@ import {
   type Argv,
   type ByteString,
   decodeError,
-  isTagged,
+  isErrorReply,
   type Reply
 } from '../../../client/redis/reply.ts'
 import { PIN_PREFIX, SCRIPT_PREFIX } from '../evaluation/catalog-cache.ts'
@@ -98,7 +98,7 @@ export class CatalogStore {
 }
 
 const isReadOnlyError = (reply: Reply): boolean =>
-  isTagged(reply) && reply.kind === 'error' && decodeError(reply.text).code === 'READONLY'
+  isErrorReply(reply) && decodeError(reply.text).code === 'READONLY'
 
 function scriptCall(script: string, name: string, ...args: Argv): Argv {
   return ['eval', script, '2', UNPINNED, name, ...args]

@@ -1,14 +1,18 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import { type Coroutine, spawn } from '../../../base/platform/coroutine.ts'
 import { type Call, type Input, inputName } from '../../../client/redis/call.ts'
-import type { ByteString, Reply } from '../../../client/redis/reply.ts'
-import { errorReply, isArrayReply } from '../../../client/redis/reply.ts'
+import {
+  type ByteString,
+  errorReply,
+  isArrayReply,
+  isErrorReply,
+  type Reply
+} from '../../../client/redis/reply.ts'
 import type { OnReply, RedisSession } from './api.ts'
 import type { ExecutorDeps } from './deps.ts'
 import type { KeySelection } from './key-scan.ts'
 import {
   countKeys,
-  isErrorReply,
   listKeys,
   type Scope,
   sampleKeys,

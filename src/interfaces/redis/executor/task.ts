@@ -19,6 +19,7 @@ import {
   type ByteString,
   errorReply,
   isArrayReply,
+  isErrorReply,
   type Reply
 } from '../../../client/redis/reply.ts'
 import { withPlacement } from '../../../client/redis/settings.ts'
@@ -29,7 +30,6 @@ import type { OnReply, OnUnblocked, RedisSession } from './api.ts'
 import { publishAndCount } from './broadcast.ts'
 import type { ExecutorDeps } from './deps.ts'
 import { isServerCommand, supplyInput } from './inputs.ts'
-import { isErrorReply } from './node-commands.ts'
 import { failureReply } from './partition-client.ts'
 import { describePop, type Pop } from './pops/pop.ts'
 import type { PopQueues } from './pops/pop-queues.ts'

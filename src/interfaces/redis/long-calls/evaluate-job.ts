@@ -3,7 +3,7 @@ import { type Call, completed, type Outcome } from '../../../client/redis/call.t
 import { replyBytes } from '../../../client/redis/codec.ts'
 import { KeyLayout } from '../../../client/redis/key-layout.ts'
 import { decodeProgram, encodeOutcomes } from '../../../client/redis/messages.ts'
-import { errorReply, isArrayReply, isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { errorReply, isArrayReply, isErrorReply, type Reply } from '../../../client/redis/reply.ts'
 import { leaderCommand } from '../../../core/replication/replies.ts'
 import { CHUNK, splitIntoChunks } from '../../../core/state/redis/chunks.ts'
 import { lengthOf } from '../engine/rows.ts'
@@ -128,7 +128,7 @@ function chunkedChanges(
 function withEncodedReply(outcome: Outcome, call: Call, isResp3: boolean | undefined): Outcome {
   if (outcome.type !== 'completed' || isResp3 === undefined) return outcome
   const encode = (reply: Reply): Reply =>
-    typeof reply === 'object' && replyBytes(reply) >= ENCODED_BYTES_MIN && !isError(reply)
+    typeof reply === 'object' && replyBytes(reply) >= ENCODED_BYTES_MIN && !isErrorReply(reply)
       ? { kind: 'encoded', text: encodeReply(reply, isResp3) }
       : reply
   const { reply } = outcome
@@ -138,5 +138,3 @@ function withEncodedReply(outcome: Outcome, call: Call, isResp3: boolean | undef
 
 const bytesOf = (key: Changes['written'][number] | undefined): number =>
   key?.head ? lengthOf(key.head) : 0
-
-const isError = (reply: Reply): boolean => isTagged(reply) && reply.kind === 'error'

@@ -1,8 +1,8 @@
 import type { MeasureUsage } from '../../../base/platform/resource-usage.ts'
 import type { Argv, Reply } from '../../../client/redis/reply.ts'
 import { fail } from '../engine/arguments.ts'
+import { subcommands } from '../engine/subcommands.ts'
 import type { CallContext, ContextCommand } from '../evaluation/context.ts'
-import { subcommands } from '../subcommands.ts'
 import { declaredKeys } from './declarations.ts'
 import {
   deleteLibrary,

@@ -1,4 +1,4 @@
-import { type Argv, errorReply, isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { type Argv, errorReply, isErrorReply, type Reply } from '../../../client/redis/reply.ts'
 import { hasValidArity } from '../engine/command.ts'
 import { formatDouble, parseInteger } from '../engine/numbers.ts'
 import type { CallContext } from '../evaluation/context.ts'
@@ -74,7 +74,7 @@ export function redisLibrary(current: () => ScriptCall): Table {
 }
 
 function raiseErrors(reply: Reply): Reply {
-  return isTagged(reply) && reply.kind === 'error' ? raiseReply(reply.text) : reply
+  return isErrorReply(reply) ? raiseReply(reply.text) : reply
 }
 
 export function raiseReply(text: string): never {

@@ -1,11 +1,10 @@
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import { toBytes } from '../../../client/redis/byte-string.ts'
-import { decodeError, isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { decodeError, isErrorReply, type Reply } from '../../../client/redis/reply.ts'
 import { NO_HTTP_TOKEN } from '../../../core/auth/access-control.ts'
 import { type Action, isRefusalOf, type Need, needIn } from '../../../core/auth/permissions.ts'
 import { fail } from '../engine/arguments.ts'
 import { commandKeys } from '../engine/command.ts'
-import { isErrorReply } from '../executor/node-commands.ts'
 import type { Client, Request } from './client.ts'
 
 // The permissions on keys are checked where a command is evaluated, because a script may use any
@@ -78,8 +77,8 @@ export function auditRefusal(
   commands: readonly Request[],
   reply: Reply | undefined
 ): boolean {
-  const isError = reply !== undefined && isTagged(reply) && reply.kind === 'error'
-  if (!isError || decodeError(reply.text).code !== 'NOPERM') return false
+  if (reply === undefined || !isErrorReply(reply)) return false
+  if (decodeError(reply.text).code !== 'NOPERM') return false
   const message = toBytes(reply.text).toString()
   const record = (request: Request, needs: readonly Need[]): true => {
     const id = client.requestId(request.number)

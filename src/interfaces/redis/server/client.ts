@@ -11,7 +11,8 @@ import type { AccessControl } from '../../../core/auth/access-control.ts'
 import type { Caller } from '../../../core/auth/caller.ts'
 import type { CommandSpec } from '../engine/command.ts'
 import type { SubscriptionKind } from '../evaluation/call-subscriptions.ts'
-import type { RedisExecutor, RedisSession } from '../executor/api.ts'
+import type { RedisSession } from '../executor/api.ts'
+import type { RedisService } from '../service.ts'
 import type { DisconnectReason, ServerStats } from './metrics.ts'
 import type { SentinelEvents } from './sentinel-events.ts'
 import type { SlowLog } from './slow-log.ts'
@@ -27,7 +28,7 @@ export interface ProcessStats {
 }
 
 export interface ServerDeps extends TimeDeps {
-  readonly executor: RedisExecutor
+  readonly executor: RedisService
   readonly access: AccessControl
   readonly logger: Logger
   readonly input: InputBudget

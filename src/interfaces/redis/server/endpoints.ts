@@ -1,9 +1,8 @@
-import { isArrayReply, type Reply } from '../../../client/redis/reply.ts'
-import type { RedisExecutor } from '../executor/api.ts'
+import type { RedisService } from '../service.ts'
 
 const NAME_BYTES_MAX = 256
 
-/** `leaderTerm` is that of database 0; see `RedisExecutor`. */
+/** `leaderTerm` is that of database 0; see `RedisService.leaderTerm`. */
 export type Endpoint = readonly [
   host: string,
   port: number,
@@ -16,11 +15,9 @@ export type Endpoint = readonly [
  * Returns the reachable nodes that serve the Redis protocol, beginning with the longest-running.
  * Each of them learns `masterName`, the name under which a Sentinel client knows the cluster.
  */
-export async function findEndpoints(executor: RedisExecutor, masterName = ''): Promise<Endpoint[]> {
-  const answers = await new Promise<readonly Reply[]>((resolve) =>
-    executor.queryNodes(['endpoint', masterName.slice(0, NAME_BYTES_MAX)], resolve)
-  )
-  return (answers.filter(isArrayReply).flat() as Endpoint[]).sort(
+export async function findEndpoints(executor: RedisService, masterName = ''): Promise<Endpoint[]> {
+  const query = ['endpoint', masterName.slice(0, NAME_BYTES_MAX)]
+  return (await executor.queryNodes<Endpoint>(query)).sort(
     ([, , idA, startA], [, , idB, startB]) => startA - startB || (idA < idB ? -1 : 1)
   )
 }

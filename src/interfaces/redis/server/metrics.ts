@@ -6,7 +6,7 @@ import {
   OperationMetrics,
   samplesOf
 } from '../../../base/platform/metrics.ts'
-import { decodeError, isTagged, type Reply } from '../../../client/redis/reply.ts'
+import { decodeError, isErrorReply, type Reply } from '../../../client/redis/reply.ts'
 import { RecentRate } from './recent-rate.ts'
 
 /**
@@ -44,7 +44,7 @@ export class ServerStats {
   readonly outputBytes = new RecentRate()
 
   record(command: string, reply: Reply, ms: number): void {
-    const isError = isTagged(reply) && reply.kind === 'error'
+    const isError = isErrorReply(reply)
     this.commands.record(command, isError ? 'error' : 'ok', ms)
     if (!isError) return
     const code = decodeError(reply.text).code || 'ERR'

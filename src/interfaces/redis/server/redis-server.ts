@@ -62,7 +62,7 @@ export class RedisServer {
       sentinelEvents: new SentinelEvents({
         timers: deps.timers,
         findEndpoints: () => findEndpoints(deps.executor),
-        hasQuorum: () => new Promise((resolve) => deps.executor.checkQuorum(resolve)),
+        hasQuorum: () => deps.executor.hasQuorum(),
         // `isSentinelChannel` keeps these events from subscribers to general patterns such as `*`,
         // which do not expect them.
         publish: (channel, message) =>

@@ -3,7 +3,7 @@ import { ArgumentReader, fail, integer, integerAtLeast, SYNTAX_ERROR } from '../
 import { type Args, type Definition, KEY_AFTER_SUBCOMMAND, reads, writes } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { ENTRIES_MAX, ReplyAllowance } from '../reply-allowance.ts'
-import { failSubcommandSyntax, withSubcommands } from '../subcommands.ts'
+import { failSubcommandSyntax, failUnknownSubcommand, subcommands } from '../subcommands.ts'
 import { type ConsumerGroup, UNKNOWN } from '../values/consumer-group.ts'
 import { Stream } from '../values/stream.ts'
 import {
@@ -25,13 +25,16 @@ const MISSING_STREAM =
   'ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to ' +
   'use the MKSTREAM option to create an empty stream automatically.'
 
-const xgroup = withSubcommands([
-  ['CREATE <key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]', -5, createGroup],
-  ['CREATECONSUMER <key> <group> <consumer>', 5, createConsumer],
-  ['DELCONSUMER <key> <group> <consumer>', 5, deleteConsumer],
-  ['DESTROY <key> <group>', 4, destroyGroup],
-  ['SETID <key> <group> <id|$> [ENTRIESREAD <count>]', -5, setGroupId]
-])
+const xgroup = subcommands(
+  {
+    create: [-5, createGroup, '<key> <group> <id|$> [MKSTREAM] [ENTRIESREAD <count>]'],
+    createconsumer: [5, createConsumer, '<key> <group> <consumer>'],
+    delconsumer: [5, deleteConsumer, '<key> <group> <consumer>'],
+    destroy: [4, destroyGroup, '<key> <group>'],
+    setid: [-5, setGroupId, '<key> <group> <id|$> [ENTRIESREAD <count>]']
+  },
+  failUnknownSubcommand
+)
 
 export const CONSUMER_GROUP_COMMANDS: readonly Definition[] = [
   writes('xgroup', -2, xgroup, KEY_AFTER_SUBCOMMAND),
@@ -66,7 +69,7 @@ export function openGroup(
 /** Opens the group that a subcommand of XGROUP or XINFO names. */
 export function openNamedGroup(
   db: Keyspace,
-  [, , key, name]: Args,
+  [key, name]: Args,
   missingKeyError = MISSING_STREAM
 ): OpenGroup {
   const stream = openStream(db, key) ?? fail(missingKeyError)
@@ -89,20 +92,19 @@ export function recordActivity(
   else if (hasReceived) db.touch(key)
 }
 
-function parseGroupOptions(args: Args, allowsMkstream: boolean) {
+function parseGroupOptions(argv: Args, allowsMkstream: boolean) {
   const options = { createsStream: false, entriesRead: UNKNOWN }
-  for (const reader = new ArgumentReader(args, 5); reader.remaining > 0;) {
+  for (const reader = new ArgumentReader(argv, 5); reader.remaining > 0;) {
     if (allowsMkstream && reader.accept('mkstream')) options.createsStream = true
     else if (reader.accept('entriesread', 1)) options.entriesRead = integer(reader.next())
-    else failSubcommandSyntax(args)
+    else failSubcommandSyntax(argv)
     if (options.entriesRead < UNKNOWN) fail('ERR value for ENTRIESREAD must be positive or -1')
   }
   return options
 }
 
-function createGroup(db: Keyspace, args: Args): Reply {
-  const [, , key, name, idText] = args
-  const { createsStream, entriesRead } = parseGroupOptions(args, true)
+function createGroup(db: Keyspace, [key, name, idText]: Args, argv: Args): Reply {
+  const { createsStream, entriesRead } = parseGroupOptions(argv, true)
   const existing = openStream(db, key)
   if (existing === undefined && !createsStream) fail(MISSING_STREAM)
   const id = idText === '$' ? (existing?.lastId ?? 0n) : parseId(idText)
@@ -113,16 +115,16 @@ function createGroup(db: Keyspace, args: Args): Reply {
   return OK
 }
 
-function setGroupId(db: Keyspace, args: Args): Reply {
-  const { entriesRead } = parseGroupOptions(args, false)
+function setGroupId(db: Keyspace, args: Args, argv: Args): Reply {
+  const { entriesRead } = parseGroupOptions(argv, false)
   const { key, stream, group } = openNamedGroup(db, args)
-  const id = args[4] === '$' ? stream.lastId : parseIdOrLimit(args[4])
+  const id = args[2] === '$' ? stream.lastId : parseIdOrLimit(args[2])
   group.moveTo(id, Math.min(entriesRead, stream.entriesAdded))
   db.changed(key, 'stream', 'xgroup-setid')
   return OK
 }
 
-function destroyGroup(db: Keyspace, [, , key, name]: Args): Reply {
+function destroyGroup(db: Keyspace, [key, name]: Args): Reply {
   const group = (openStream(db, key) ?? fail(MISSING_STREAM)).group(name)
   if (group === undefined) return 0
   group.destroy()
@@ -132,15 +134,15 @@ function destroyGroup(db: Keyspace, [, , key, name]: Args): Reply {
 
 function createConsumer(db: Keyspace, args: Args): Reply {
   const open = openNamedGroup(db, args)
-  if (open.group.consumer(args[4])) return 0
-  recordActivity(db, open, args[4], false)
+  if (open.group.consumer(args[2])) return 0
+  recordActivity(db, open, args[2], false)
   return 1
 }
 
 function deleteConsumer(db: Keyspace, args: Args): Reply {
   const { key, group } = openNamedGroup(db, args)
-  if (group.consumer(args[4]) === undefined) return 0
-  const dropped = group.deleteConsumer(args[4])
+  if (group.consumer(args[2]) === undefined) return 0
+  const dropped = group.deleteConsumer(args[2])
   db.changed(key, 'stream', 'xgroup-delconsumer')
   return dropped
 }

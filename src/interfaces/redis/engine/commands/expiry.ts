@@ -21,6 +21,14 @@ export const EXPIRY_COMMANDS: readonly Definition[] = [
   writes('persist', 2, (db, [, key]) => Number(persist(db, key)))
 ]
 
+/** Whether an expiry time may be replaced. The `current` one is infinite if there is none. */
+export const EXPIRY_CONDITIONS = {
+  nx: (current) => current === Infinity,
+  xx: (current) => current < Infinity,
+  gt: (current, next) => next > current,
+  lt: (current, next) => next < current
+} satisfies Record<string, (current: number, next: number) => boolean>
+
 export const unitMs = (form: ExpiryForm): number => (form.startsWith('ex') ? 1000 : 1)
 /** The cluster time from which the amounts of `form` count. */
 export const originMs = (db: Keyspace, form: ExpiryForm): number =>
@@ -80,13 +88,7 @@ function expire(db: Keyspace, args: Args, form: ExpiryForm): Reply {
   const next = toClusterTime(db, form, int64(amount)) ?? failExpiry(args)
   if (!db.has(key)) return 0
   const current = db.expiresAtMs(key) ?? Infinity
-  const holds = {
-    nx: current === Infinity,
-    xx: current < Infinity,
-    gt: next > current,
-    lt: next < current
-  }
-  if (!conditions.every((condition) => holds[condition])) return 0
+  if (!conditions.every((condition) => EXPIRY_CONDITIONS[condition](current, next))) return 0
   expireAt(db, key, next)
   return 1
 }

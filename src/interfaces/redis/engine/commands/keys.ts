@@ -1,6 +1,12 @@
-import { DATABASES } from '../../../../base/protocol/redis/databases.ts'
-import { type ByteString, OK, type Reply, statusReply } from '../../../../client/redis/reply.ts'
-import { ArgumentReader, fail, integer, NO_SUCH_KEY, SYNTAX_ERROR } from '../arguments.ts'
+import { OK, type Reply, statusReply } from '../../../../client/redis/reply.ts'
+import {
+  ArgumentReader,
+  fail,
+  integer,
+  NO_SUCH_KEY,
+  parseDatabase,
+  SYNTAX_ERROR
+} from '../arguments.ts'
 import {
   ALL_KEYS,
   type Args,
@@ -13,7 +19,7 @@ import {
 } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
 import { parseInt64 } from '../numbers.ts'
-import { withSubcommands } from '../subcommands.ts'
+import { failUnknownSubcommand, subcommands } from '../subcommands.ts'
 import { Dictionary, SMALL_COLLECTION_SIZE_MAX } from '../values/dictionary.ts'
 import { itemCount, leafOf } from '../values/page.ts'
 import { Tree } from '../values/tree.ts'
@@ -29,14 +35,22 @@ const SAMPLES_DEFAULT = 64
 const EMBEDDED_STRING_BYTES_MAX = 44
 const LARGE_ENCODINGS = { list: 'quicklist', set: 'hashtable', hash: 'hashtable', zset: 'skiplist' }
 
-const object = withSubcommands([
-  ['ENCODING <key>', 3, encoding],
-  ['FREQ <key>', 3, (db, [, , key]) => (db.has(key) ? fail(NO_FREQUENCY) : null)],
-  ['IDLETIME <key>', 3, (db, [, , key]) => (db.has(key) ? fail(NO_IDLE_TIME) : null)],
-  ['REFCOUNT <key>', 3, (db, [, , key]) => (db.has(key) ? 1 : null)]
-])
+const object = subcommands(
+  {
+    encoding: [3, encoding, '<key>'],
+    freq: [3, (db, [key]) => (db.has(key) ? fail(NO_FREQUENCY) : null), '<key>'],
+    idletime: [3, (db, [key]) => (db.has(key) ? fail(NO_IDLE_TIME) : null), '<key>'],
+    refcount: [3, (db, [key]) => (db.has(key) ? 1 : null), '<key>']
+  },
+  failUnknownSubcommand
+)
 
-const memory = withSubcommands([['USAGE <key> [SAMPLES <count>]', -3, memoryUsage]])
+const memory = subcommands(
+  {
+    usage: [-3, memoryUsage, '<key> [SAMPLES <count>]']
+  },
+  failUnknownSubcommand
+)
 
 export const KEY_COMMANDS: readonly Definition[] = [
   writes('del', -2, del, ALL_KEYS),
@@ -76,11 +90,6 @@ function renamenx(db: Keyspace, args: Args): Reply {
   return 1
 }
 
-function parseDatabase(text: ByteString): number {
-  const database = integer(text)
-  return database >= 0 && database < DATABASES ? database : fail('ERR DB index is out of range')
-}
-
 function move(db: Keyspace, [, key, databaseText]: Args): Reply {
   const database = parseDatabase(databaseText)
   if (database === db.database) fail(SAME_KEY)
@@ -116,8 +125,8 @@ function copy(db: Keyspace, args: Args): Reply {
  * Estimates a value's stored size from the first items of its B-trees. `SAMPLES 0` reads them all.
  */
 function memoryUsage(db: Keyspace, args: Args): Reply {
-  const [, , key] = args
-  const reader = new ArgumentReader(args, 3)
+  const [key] = args
+  const reader = new ArgumentReader(args, 1)
   const samples = reader.accept('samples') ? integer(reader.next()) : SAMPLES_DEFAULT
   reader.end()
   if (samples < 0) fail(SYNTAX_ERROR)
@@ -134,7 +143,7 @@ function memoryUsage(db: Keyspace, args: Args): Reply {
 }
 
 /** Names the encoding that Redis typically uses for a value of this type and size. */
-function encoding(db: Keyspace, [, , key]: Args): Reply {
+function encoding(db: Keyspace, [key]: Args): Reply {
   const value = db.get(key)
   if (value === undefined) return null
   if (typeof value === 'string') {

@@ -1,8 +1,8 @@
-import { mapReply, type Reply } from '../../../../client/redis/reply.ts'
+import { fieldsReply, type Reply } from '../../../../client/redis/reply.ts'
 import { ArgumentReader, fail, integer, NO_SUCH_KEY } from '../arguments.ts'
 import { type Args, type Definition, KEY_AFTER_SUBCOMMAND, reads } from '../definition.ts'
 import type { Keyspace } from '../keyspace.ts'
-import { failSubcommandSyntax, withSubcommands } from '../subcommands.ts'
+import { failSubcommandSyntax, failUnknownSubcommand, subcommands } from '../subcommands.ts'
 import { type ConsumerGroup, shiftTime, UNKNOWN } from '../values/consumer-group.ts'
 import type { Stream } from '../values/stream.ts'
 import { formatId } from '../values/stream-id.ts'
@@ -11,24 +11,23 @@ import { entriesPerBlock, entryReply, openStream } from './streams.ts'
 
 const FULL_COUNT_DEFAULT = 10
 
-const xinfo = withSubcommands([
-  ['CONSUMERS <key> <group>', 4, consumersInfo],
-  ['GROUPS <key>', 3, groupsInfo],
-  ['STREAM <key> [FULL [COUNT <count>]]', -3, streamInfo]
-])
+const xinfo = subcommands(
+  {
+    consumers: [4, consumersInfo, '<key> <group>'],
+    groups: [3, groupsInfo, '<key>'],
+    stream: [-3, streamInfo, '<key> [FULL [COUNT <count>]]']
+  },
+  failUnknownSubcommand
+)
 
 export const XINFO_COMMAND: Definition = reads('xinfo', -2, xinfo, KEY_AFTER_SUBCOMMAND)
 
 type Fields = Readonly<Record<string, Reply>>
 
-function record(fields: Fields): Reply {
-  return mapReply(Object.entries(fields).flat())
-}
-
 function consumersInfo(db: Keyspace, args: Args): Reply {
   const { group } = openNamedGroup(db, args, NO_SUCH_KEY)
   return group.consumers().map(({ name, seenAtMs, activeAtMs }) =>
-    record({
+    fieldsReply({
       name,
       pending: group.pendingCount(name),
       idle: idleMs(db, seenAtMs),
@@ -37,10 +36,10 @@ function consumersInfo(db: Keyspace, args: Args): Reply {
   )
 }
 
-function groupsInfo(db: Keyspace, [, , key]: Args): Reply {
+function groupsInfo(db: Keyspace, [key]: Args): Reply {
   const stream = openStream(db, key) ?? fail(NO_SUCH_KEY)
   return stream.groups().map((group) =>
-    record({
+    fieldsReply({
       name: group.name,
       consumers: group.consumers().length,
       pending: group.pendingCount(),
@@ -57,16 +56,16 @@ function progress(stream: Stream, group: ConsumerGroup): Fields {
   }
 }
 
-function streamInfo(db: Keyspace, args: Args): Reply {
-  const stream = openStream(db, args[2]) ?? fail(NO_SUCH_KEY)
-  const reader = new ArgumentReader(args, 3)
+function streamInfo(db: Keyspace, [key]: Args, argv: Args): Reply {
+  const stream = openStream(db, key) ?? fail(NO_SUCH_KEY)
+  const reader = new ArgumentReader(argv, 3)
   const isFull = reader.accept('full')
   const count = isFull && reader.accept('count', 1) ? integer(reader.next()) : FULL_COUNT_DEFAULT
-  if (reader.remaining > 0) failSubcommandSyntax(args)
+  if (reader.remaining > 0) failSubcommandSyntax(argv)
   // Derive the `radix-tree-*` fields from the entry count. KeyMesh has no radix tree, but clients
   // expect them.
   const blocks = Math.ceil(stream.entries.size / entriesPerBlock(stream))
-  return record({
+  return fieldsReply({
     length: stream.entries.size,
     'radix-tree-keys': blocks,
     'radix-tree-nodes': blocks + 1,
@@ -99,7 +98,7 @@ function contents(db: Keyspace, stream: Stream, count: number): Fields {
 function groupContents(db: Keyspace, stream: Stream, group: ConsumerGroup, count: number): Reply {
   const date = (time: number): number => shiftTime(time, db.clockOffsetMs)
   const consumers = group.consumers().map(({ name, seenAtMs, activeAtMs }) =>
-    record({
+    fieldsReply({
       name,
       'seen-time': date(seenAtMs),
       'active-time': date(activeAtMs),
@@ -109,7 +108,7 @@ function groupContents(db: Keyspace, stream: Stream, group: ConsumerGroup, count
         .map((each) => [formatId(each.id), date(each.deliveredAtMs), each.deliveries])
     })
   )
-  return record({
+  return fieldsReply({
     name: group.name,
     ...progress(stream, group),
     'pel-count': group.pendingCount(),

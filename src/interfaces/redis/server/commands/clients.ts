@@ -1,10 +1,10 @@
 import { pairsOf } from '../../../../client/redis/pairs.ts'
 import { type Argv, OK, type Reply } from '../../../../client/redis/reply.ts'
 import { fail, integerAtLeast, oneOf, SYNTAX_ERROR } from '../../engine/arguments.ts'
-import { subcommands } from '../../subcommands.ts'
+import { subcommands } from '../../engine/subcommands.ts'
 import { mayMonitor } from '../authorization.ts'
 import type { Client, LocalResult, ServerState } from '../client.ts'
-import { commandGroup, type Queries, queryCluster, textReply } from './definition.ts'
+import { commandGroup, type Queries, textReply } from './definition.ts'
 import { unblock } from './unblock.ts'
 
 // `CLIENT LIST`, `KILL` and `UNBLOCK` cover all nodes, because programs such as BullMQ use the list
@@ -83,12 +83,14 @@ async function list(client: Client, [option, ...values]: Argv): Promise<Reply> {
     const name = oneOf(option, ['id', 'type'])
     filters.push(name, name === 'id' ? values.map(checkId).join(' ') : checkType(values.join(' ')))
   }
-  return textReply((await queryCluster<string>(client.server, ['clients', ...filters])).join(''))
+  return textReply(
+    (await client.server.executor.queryNodes<string>(['clients', ...filters])).join('')
+  )
 }
 
 async function kill({ id, server }: Client, args: Argv): Promise<Reply> {
   if (args.length === 1) {
-    const killed = await queryCluster(server, ['kill', String(id), 'no', 'addr', ...args])
+    const killed = await server.executor.queryNodes(['kill', String(id), 'no', 'addr', ...args])
     return killed.length > 0 ? OK : fail('ERR No such client')
   }
   if (args.length % 2 !== 0) fail(SYNTAX_ERROR)
@@ -100,8 +102,9 @@ async function kill({ id, server }: Client, args: Argv): Promise<Reply> {
     else if (name === 'type') filters.set(name, checkType(value))
     else filters.set(name, name === 'id' ? checkId(value) : value)
   }
-  return (await queryCluster(server, ['kill', String(id), skipSender, ...[...filters].flat()]))
-    .length
+  return (
+    await server.executor.queryNodes(['kill', String(id), skipSender, ...[...filters].flat()])
+  ).length
 }
 
 function checkId(text: string): string {

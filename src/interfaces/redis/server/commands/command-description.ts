@@ -1,6 +1,5 @@
-import { type Reply, setReply, statusReply } from '../../../../client/redis/reply.ts'
+import { fieldsReply, type Reply, setReply, statusReply } from '../../../../client/redis/reply.ts'
 import type { CommandSpec } from '../../engine/command.ts'
-import { fieldsReply } from './definition.ts'
 
 /** Where the search for keys begins, and how they are found from there. */
 type KeySpec = readonly [beginSearch: Reply, findKeys: Reply]

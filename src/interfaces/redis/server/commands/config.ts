@@ -1,10 +1,16 @@
 import { DATABASES } from '../../../../base/protocol/redis/databases.ts'
 import { pairsOf } from '../../../../client/redis/pairs.ts'
-import { type Argv, isTagged, mapReply, OK, type Reply } from '../../../../client/redis/reply.ts'
+import {
+  type Argv,
+  isErrorReply,
+  mapReply,
+  OK,
+  type Reply
+} from '../../../../client/redis/reply.ts'
 import { SLOW_REQUESTS_MAX } from '../../../../core/server/recording/requests.ts'
 import { fail, failArity, integer } from '../../engine/arguments.ts'
 import { matchesGlob } from '../../engine/glob.ts'
-import { subcommands } from '../../subcommands.ts'
+import { subcommands } from '../../engine/subcommands.ts'
 import type { Client, LocalResult, ServerState } from '../client.ts'
 import { COMMAND_BYTES_MAX } from '../request-parser.ts'
 import { commandGroup } from './definition.ts'
@@ -98,7 +104,7 @@ async function set({ server }: Client, args: Argv): Promise<Reply> {
     const reply = await new Promise<Reply>((resolve) =>
       server.executor.setKeyspaceEvents(flags, resolve)
     )
-    if (isTagged(reply) && reply.kind === 'error') return reply
+    if (isErrorReply(reply)) return reply
   }
   for (const [name, value] of changes)
     if (TUNING_DEFAULTS.has(name)) server.settings.set(name, value)

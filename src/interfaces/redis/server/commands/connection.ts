@@ -1,14 +1,26 @@
-import { DATABASES } from '../../../../base/protocol/redis/databases.ts'
 import { TOKEN_PREFIX } from '../../../../client/auth/token.ts'
 import { isVisitorToken } from '../../../../client/auth/visitor-token.ts'
-import { type Argv, OK, type Reply, statusReply } from '../../../../client/redis/reply.ts'
+import {
+  type Argv,
+  fieldsReply,
+  OK,
+  type Reply,
+  statusReply
+} from '../../../../client/redis/reply.ts'
 import type { LoginResult } from '../../../../core/auth/access-control.ts'
-import { ArgumentReader, fail, failArity, integer, SYNTAX_ERROR } from '../../engine/arguments.ts'
+import {
+  ArgumentReader,
+  fail,
+  failArity,
+  integer,
+  parseDatabase,
+  SYNTAX_ERROR
+} from '../../engine/arguments.ts'
 import { REDIS_VERSION } from '../../version.ts'
 import { refusalText } from '../authorization.ts'
 import type { Client } from '../client.ts'
 import { setAttribute } from './clients.ts'
-import { commandGroup, fieldsReply } from './definition.ts'
+import { commandGroup } from './definition.ts'
 
 const PONG = statusReply('PONG')
 
@@ -42,9 +54,7 @@ export const CONNECTION_COMMANDS = commandGroup('connection', {
     arity: 2,
     flags: ['fast'],
     runLocally: (client, [, text = '']) => {
-      const database = integer(text)
-      if (database < 0 || database >= DATABASES) fail('ERR DB index is out of range')
-      client.database = database
+      client.database = parseDatabase(text)
       return OK
     }
   }

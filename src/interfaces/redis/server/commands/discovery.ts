@@ -1,10 +1,10 @@
-import { OK, type Reply } from '../../../../client/redis/reply.ts'
+import { fieldsReply, OK, type Reply } from '../../../../client/redis/reply.ts'
+import { subcommands } from '../../engine/subcommands.ts'
 import { SLOTS, slotOf } from '../../key-slot.ts'
-import { subcommands } from '../../subcommands.ts'
 import type { Client, LocalResult, ServerState } from '../client.ts'
 import { type Endpoint, findEndpoints, leaderFirst } from '../endpoints.ts'
 import { MASTER_NAMES } from '../sentinel-events.ts'
-import { commandGroup, fieldsReply, type Queries, textReply } from './definition.ts'
+import { commandGroup, type Queries, textReply } from './definition.ts'
 
 // Every node serves every key. `CLUSTER` and `SENTINEL` only tell clients the other nodes'
 // addresses. Both report a single master: with several, clients would run `SCAN` and `DBSIZE` on

@@ -1,7 +1,7 @@
 import type { Argv, Reply } from '../../../../client/redis/reply.ts'
 import { commandName, fail } from '../../engine/arguments.ts'
 import { commandKeys, hasValidArity } from '../../engine/command.ts'
-import { subcommands } from '../../subcommands.ts'
+import { subcommands } from '../../engine/subcommands.ts'
 import type { Client } from '../client.ts'
 import { describeCommand } from './command-description.ts'
 import { commandGroup } from './definition.ts'

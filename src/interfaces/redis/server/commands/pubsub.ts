@@ -5,14 +5,14 @@ import type { Argv, ByteString, Reply } from '../../../../client/redis/reply.ts'
 import type { Action, Need } from '../../../../core/auth/permissions.ts'
 import { commandName, fail, SYNTAX_ERROR } from '../../engine/arguments.ts'
 import { literalPrefix, matchesGlob } from '../../engine/glob.ts'
+import { subcommands } from '../../engine/subcommands.ts'
 import type { SubscriptionKind } from '../../evaluation/call-subscriptions.ts'
 import { keyOfEvent } from '../../evaluation/keyspace-events.ts'
-import { subcommands } from '../../subcommands.ts'
 import { authorize } from '../authorization.ts'
 import type { Client, LocalResult } from '../client.ts'
 import { isSentinelChannel } from '../sentinel-events.ts'
 import { SUBSCRIPTION_PREFIXES } from '../subscriptions.ts'
-import { commandGroup, type Queries, queryCluster } from './definition.ts'
+import { commandGroup, type Queries } from './definition.ts'
 import { isReplicaConnection } from './discovery.ts'
 
 const SUBSCRIPTIONS_MAX = 100_000
@@ -125,7 +125,7 @@ async function activeNames(
   args: Argv
 ): Promise<ByteString[]> {
   if (args.length > 1) fail(SYNTAX_ERROR)
-  const names = new Set(await queryCluster<ByteString>(server, [`${kind}-names`, ...args]))
+  const names = new Set(await server.executor.queryNodes<ByteString>([`${kind}-names`, ...args]))
   return [...names].filter((name) => {
     const named = keyOfEvent(name, undefined)
     return caller.check([needOf(kind, name)]) === undefined && (!named || link.mayRead(named))
@@ -146,7 +146,7 @@ async function subscriberCounts(
 ): Promise<Reply> {
   authorize(client, readAction('pubsub', kind, names))
   if (await isReplicaConnection(client)) return names.flatMap((name) => [name, 0])
-  const nodes = await queryCluster<number[]>(client.server, [`${kind}-counts`, ...names])
+  const nodes = await client.server.executor.queryNodes<number[]>([`${kind}-counts`, ...names])
   return names.flatMap((name, at) => [
     name,
     nodes.reduce((sum, counts) => sum + (counts[at] ?? 0), 0)

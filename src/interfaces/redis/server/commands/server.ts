@@ -1,7 +1,7 @@
 import { type Argv, OK, type Reply } from '../../../../client/redis/reply.ts'
 import { integerAtLeast, NOT_POSITIVE, oneOf } from '../../engine/arguments.ts'
+import { subcommands } from '../../engine/subcommands.ts'
 import { SCRIPT_PREFIX } from '../../evaluation/catalog-cache.ts'
-import { subcommands } from '../../subcommands.ts'
 import type { Client, Command } from '../client.ts'
 import { commandGroup } from './definition.ts'
 

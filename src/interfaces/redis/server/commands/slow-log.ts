@@ -1,6 +1,6 @@
 import { type Argv, OK, type Reply } from '../../../../client/redis/reply.ts'
 import { failArity, integerAtLeast } from '../../engine/arguments.ts'
-import { subcommands } from '../../subcommands.ts'
+import { subcommands } from '../../engine/subcommands.ts'
 import { mayMonitor } from '../authorization.ts'
 import type { Client } from '../client.ts'
 import type { SlowCommand } from '../slow-log.ts'

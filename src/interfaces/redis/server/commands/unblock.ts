@@ -1,6 +1,6 @@
 import { errorReply, type Reply } from '../../../../client/redis/reply.ts'
 import type { Client } from '../client.ts'
-import { type Queries, queryCluster } from './definition.ts'
+import type { Queries } from './definition.ts'
 
 // A blocked command may be receiving an element when it is unblocked. Finding that out can take
 // longer than a query may, so the sender of `CLIENT UNBLOCK` polls for the result.
@@ -32,12 +32,12 @@ export const UNBLOCK_QUERIES: Queries = {
 
 export async function unblock(sender: Client, id: string, reason: string): Promise<Reply> {
   const { server } = sender
-  const [first = 0] = await queryCluster(server, ['unblock', id, reason, `${sender.id}`])
+  const [first = 0] = await server.executor.queryNodes(['unblock', id, reason, `${sender.id}`])
   if (first !== null) return first
   const deadline = server.clock.monotonic() + WAIT_MS_MAX
   for (let ms = 1; server.clock.monotonic() < deadline; ms = Math.min(POLL_MS_MAX, 2 * ms)) {
     await new Promise<void>((resolve) => server.timers.after(ms, resolve))
-    const [count] = await queryCluster(server, ['unblock-result', id, `${sender.id}`])
+    const [count] = await server.executor.queryNodes(['unblock-result', id, `${sender.id}`])
     if (typeof count === 'number') return count
   }
   return UNDECIDED
