@@ -35,25 +35,16 @@ export interface Source<Item> extends Omit<OpenWatch, 'take'> {
 
 export type OpenFeed = Source<FeedItem> & Pick<ChangeFeed, 'bufferedBytes'>
 
-export interface Backend {
-  /** Undefined while the node is starting. */
-  readonly access?: AccessControl | undefined
-  readonly window?: Window | undefined
-  readonly shares?: Shares | undefined
-  readonly nodeId?: NodeId | undefined
-  readonly input: InputBudget
-  readonly output: OutputBudget
+/** What a listener may call. */
+export interface Backend extends NodeAccess, KeyAccess {}
+
+/** The members that need a permission check. `guardBackend` must replace each of them. */
+export interface KeyAccess {
   /** The caller whose permissions this backend enforces. Absent if it enforces none. */
   readonly caller?: Caller
-  /**
-   * Calls through `inspection` skip the permission checks, so the code that uses it must check
-   * `caller`.
-   */
-  readonly inspection?: ClusterDeps | undefined
   /** Takes over WebSockets and checks their permissions. Undefined until the node has a cluster. */
   sockets?(): SocketClients | undefined
   readonly call: RequestRouter['call']
-  readonly mergeableGroups: RequestRouter['mergeableGroups']
   transact(
     request: TransactionRequest,
     options: OperationOptions,
@@ -77,6 +68,23 @@ export interface Backend {
     onUpdate: () => void,
     trace?: string
   ): OpenFeed | undefined
+}
+
+/** The members that access no keys. HttpAccess checks the endpoints that expose their results. */
+interface NodeAccess {
+  /** Undefined while the node is starting. */
+  readonly access?: AccessControl | undefined
+  readonly window?: Window | undefined
+  readonly shares?: Shares | undefined
+  readonly nodeId?: NodeId | undefined
+  readonly input: InputBudget
+  readonly output: OutputBudget
+  /**
+   * Calls through `inspection` skip the permission checks, so the code that uses it must check
+   * `caller`.
+   */
+  readonly inspection?: ClusterDeps | undefined
+  readonly mergeableGroups: RequestRouter['mergeableGroups']
   /** Fails pending lock waits, so that they do not delay the shutdown. */
   onStopping(): void
   /** Counts a request that the window has refused. */
@@ -121,10 +129,8 @@ export const STARTING_BACKEND: Backend = {
   input: new InputBudget(Number.POSITIVE_INFINITY, { soon: () => {} }),
   output: new OutputBudget(Number.POSITIVE_INFINITY, { monotonic: () => 0 }, { soon: () => {} }),
   call: refuse,
-  transact: (_request, _options, done) => {
-    done({ ok: false, failure: STARTING, id: undefined })
-    return () => {}
-  },
+  transact: (request, options, done) =>
+    refuse(request, options, (failed) => done({ ...failed, id: undefined })),
   lock: refuse,
   writeFenced: refuse,
   mergeableGroups: () => [],

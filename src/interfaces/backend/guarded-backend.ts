@@ -24,20 +24,16 @@ import {
   rangeAction,
   transactionAction
 } from '../../core/auth/rules.ts'
-import type { Backend, OperationOptions, Source } from './backend.ts'
+import type { Backend, KeyAccess, OperationOptions, Source } from './backend.ts'
 
 type Outcome = CallOutcome | TransactionOutcome | LockOutcome | FencedOutcome
 
-/**
- * Returns a backend that does only what `caller` may do. Every member is listed, so that a new
- * method of Backend does not compile until it is checked or passed on here.
- */
-export function guardBackend(backend: Backend, caller: Caller): Required<Backend> {
+/** Returns a backend that does only what `caller` may do. */
+export function guardBackend(backend: Backend, caller: Caller): Backend {
   const run = runnerFor(caller)
   const { principal } = caller
-  return {
+  const guarded: Required<KeyAccess> = {
     caller,
-    inspection: backend.inspection,
     sockets: () => undefined,
     call: (call, options, done) => {
       if (releasesIdempotencyLock(call)) return backend.call(call, options, done)
@@ -77,9 +73,9 @@ export function guardBackend(backend: Backend, caller: Caller): Required<Backend
         (finish) => backend.writeFenced(change, { ...options, principal }, finish),
         done
       ),
-    ...watchMethodsOf(backend, caller),
-    ...uncheckedMethodsOf(backend)
+    ...watchMethodsOf(backend, caller)
   }
+  return { ...backend, ...guarded }
 }
 
 /** The writes of the batch then come one by one, so that each is counted and audited. */
@@ -122,33 +118,6 @@ function withRate<Spec extends { sendPoll?: PollSender; from?: unknown; since?: 
     return inner(isCounted ? { ...poll, principal: caller.principal } : poll, send, done)
   }
   return { ...spec, sendPoll }
-}
-
-/**
- * The methods that need no permission check here, because they access no keys. HttpAccess checks
- * the endpoints that expose their results.
- */
-function uncheckedMethodsOf(backend: Backend) {
-  return {
-    access: backend.access,
-    shares: backend.shares,
-    nodeId: backend.nodeId,
-    input: backend.input,
-    output: backend.output,
-    onStopping: () => backend.onStopping(),
-    window: backend.window,
-    onRefused: backend.onRefused,
-    mergeableGroups: (query) => backend.mergeableGroups(query),
-    view: () => backend.view(),
-    map: () => backend.map(),
-    updateMap: (map, done) => backend.updateMap(map, done),
-    clusterId: () => backend.clusterId(),
-    time: () => backend.time(),
-    date: () => backend.date(),
-    notReadyReasons: (forWrites) => backend.notReadyReasons(forWrites),
-    metrics: () => backend.metrics(),
-    machineMetrics: backend.machineMetrics
-  } satisfies Partial<Backend>
 }
 
 /**

@@ -80,14 +80,14 @@ export class Connections {
       socket.on('close', () => this.#accepted.delete(socket))
     })
     server.on(server instanceof TlsServer ? 'secureConnection' : 'connection', (socket: Socket) => {
-      watchHalfClosed(socket, pipeline)
+      watchHalfClosed(socket, pipeline.of(socket))
       this.#open.add(socket)
       const room = server.maxConnections - this.#upgradedCount
       if (this.#open.size > room * EVICTION_THRESHOLD) this.#evictIdle()
       // Node.js closes with `destroySoon`. Delay that close if the client is still sending a body.
       const close = socket.destroySoon.bind(socket)
       socket.destroySoon = () =>
-        pipeline.isLastRequestComplete(socket) ? close() : closeGracefully(socket)
+        pipeline.of(socket).isLastRequestComplete ? close() : closeGracefully(socket)
       socket.on('close', () => this.#open.delete(socket))
     })
     server.on('request', ({ socket }) => this.markUsed(socket))
@@ -156,7 +156,7 @@ export class Connections {
     let remaining = this.#open.size
     for (const socket of this.#open) {
       if (remaining-- === 0) return
-      if (socket.writable && this.#pipeline.isIdle(socket)) {
+      if (socket.writable && this.#pipeline.of(socket).isIdle) {
         closeGracefully(socket)
         return
       }
@@ -167,7 +167,7 @@ export class Connections {
 
   #closeIdle(): void {
     for (const socket of this.#open) {
-      if (socket.writable && this.#pipeline.isIdle(socket)) closeGracefully(socket)
+      if (socket.writable && this.#pipeline.of(socket).isIdle) closeGracefully(socket)
     }
   }
 

@@ -1,6 +1,6 @@
 import type { ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
-import type { RequestPipeline } from './pipeline.ts'
+import type { RequestQueue } from './pipeline.ts'
 
 // A client may half-close its connection and still wait for responses (RFC 9112, 9.6). The server
 // can distinguish it from a client that has exited only by writing: an exited client causes a TCP
@@ -48,18 +48,18 @@ function isHalfClosed({ req }: ServerResponse): boolean {
   return req.socket.readableEnded
 }
 
-export function watchHalfClosed(socket: Socket, pipeline: RequestPipeline): void {
+export function watchHalfClosed(socket: Socket, queue: RequestQueue): void {
   socket.on('end', () => {
-    for (const response of pipeline.active(socket)) (response as ProbedResponse)[PROBE]?.()
+    for (const response of queue.active) (response as ProbedResponse)[PROBE]?.()
     let waitMs = FIRST_PROBE_MS
     let timer: NodeJS.Timeout
     const probeAll = (): void => {
-      for (const response of pipeline.active(socket)) {
+      for (const response of queue.active) {
         const probe = (response as ProbedResponse)[PROBE]
         if (probe === undefined) sendInterim(response)
         else probe()
       }
-      if (pipeline.isDirect(socket)) socket.write('HTTP/1.1 102 Processing\r\n\r\n')
+      if (queue.isDirect) socket.write('HTTP/1.1 102 Processing\r\n\r\n')
       waitMs = Math.min(waitMs * 2, PROBE_INTERVAL_MS_MAX)
       timer = setTimeout(probeAll, waitMs)
     }

@@ -33,12 +33,6 @@ interface IdempotentWrite {
   readonly trace?: string
 }
 
-export interface IdempotentTransaction {
-  readonly transaction: TransactionRequest
-  readonly idempotencyKey: IdempotencyKey
-  readonly digest: Uint8Array
-}
-
 /** The first byte of the hash input. It keeps different kinds of requests from sharing a digest. */
 const TRANSACTION_TAG = 0xff
 const ENDPOINT_TAG = 0xfe
@@ -80,18 +74,22 @@ export function runIdempotent(
 }
 
 /**
- * Runs a transaction at most once per idempotency key. The partition of that key coordinates the
- * transaction, and stores the commit decision and the response in one log entry.
+ * Runs a transaction, at most once if it has an idempotency key. The partition of that key then
+ * coordinates it, and stores the commit decision and the response in one log entry.
  */
 export function transactIdempotent(
   backend: Pick<Backend, 'transact'>,
-  { transaction, idempotencyKey, digest }: IdempotentTransaction,
+  {
+    transaction,
+    idempotencyKey
+  }: { transaction: TransactionRequest; idempotencyKey?: IdempotencyKey | undefined },
   options: OperationOptions,
   done: (outcome: TransactionOutcome) => void
 ): Cancel {
-  const request = { ...transaction, idempotency: { ...idempotencyKey, digest } }
+  if (idempotencyKey === undefined) return backend.transact(transaction, options, done)
+  const idempotency = { ...idempotencyKey, digest: digestOfTransaction(transaction) }
   const timeoutMs = Math.min(options.timeoutMs, IDEMPOTENT_REQUEST_TTL_MS)
-  return backend.transact(request, { ...options, timeoutMs }, (outcome) => {
+  return backend.transact({ ...transaction, idempotency }, { ...options, timeoutMs }, (outcome) => {
     done(outcome.ok ? outcome : { ...outcome, failure: markRepeatable(outcome.failure) })
   })
 }
@@ -166,7 +164,7 @@ export function idempotentRequestOf(
 }
 
 /** Hashes the parsed transaction, so the formatting of its JSON does not matter. */
-export function digestOfTransaction(request: TransactionRequest): Uint8Array {
+function digestOfTransaction(request: TransactionRequest): Uint8Array {
   const { if: checks, steps, otherwise } = request
   const hash = createHash('sha256').update(encodeChecks(checks))
   for (const list of [steps, otherwise]) {

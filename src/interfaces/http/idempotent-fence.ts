@@ -10,7 +10,6 @@ import {
 } from '../../client/operations/transactions/fenced-write.ts'
 import type { Backend, OperationOptions } from '../backend/backend.ts'
 import {
-  digestOfTransaction,
   type IdempotencyKey,
   idempotentRequestOf,
   transactIdempotent,
@@ -30,7 +29,7 @@ export function writeFencedOnce(
 ): Cancel {
   const { fence, operation } = change
   const transaction = fencedTransaction(change)
-  const request = { transaction, idempotencyKey, digest: digestOfTransaction(transaction) }
+  const request = { transaction, idempotencyKey }
   if (operation.type !== 'touch' || fence === undefined)
     return transactIdempotent(backend, request, options, (outcome) =>
       done(fencedOutcome(change, outcome))

@@ -16,7 +16,7 @@ interface ValidationError {
   readonly keyword: string
   readonly schemaPath: string
   readonly instancePath: string
-  readonly params: object
+  readonly params: Readonly<Record<string, unknown>>
   readonly message: string
 }
 
@@ -52,7 +52,7 @@ export function jsonReader<const S extends object>(schema: S): (body: Uint8Array
     const value = body.length === 0 ? {} : parseJson(body)
     if (validator.Check(value)) return value as XStatic<S>
     const [, errors] = validator.Errors(value)
-    throw toBadRequest(schema, value, errors)
+    throw toBadRequest(schema, value, errors as readonly ValidationError[])
   }
 }
 
@@ -98,44 +98,29 @@ function toBadRequest(
   const first = findKeyword('additionalProperties') ?? findKeyword('oneOf') ?? relevant[0]
   if (first === undefined)
     return new BadRequest('the body does not match its schema in /openapi.json')
-  const { keyword, instancePath, params, message } = first
+  const code = first.keyword === 'maxItems' ? 'too_large' : 'invalid_argument'
+  return new BadRequest(describeError(schema, body, first), code)
+}
+
+function describeError(schema: object, body: unknown, error: ValidationError): string {
+  const { keyword, instancePath, params, message } = error
   const path = instancePath.split('/').slice(1)
   const location = path.length === 0 ? 'the body' : path.join('.')
-  if (keyword === 'additionalProperties' && 'additionalProperties' in params) {
-    return new BadRequest(
-      `unknown field ${quote(firstOf(params.additionalProperties))} in ${location}`
-    )
-  }
-  if (keyword === 'required' && 'requiredProperties' in params) {
-    return new BadRequest(
-      `${location} lacks the field ${quote(firstOf(params.requiredProperties))}`
-    )
-  }
-  if (keyword === 'dependentRequired' && 'dependencies' in params && 'property' in params) {
-    const { property, dependencies } = params
-    const missing = quote(firstOf(dependencies))
-    return new BadRequest(`${location} lacks the field ${missing}, which "${property}" requires`)
-  }
-  if (keyword === 'maxItems' && 'limit' in params) {
-    return new BadRequest(
-      `${location} has more than ${params.limit} items; split the request`,
-      'too_large'
-    )
-  }
-  if (path.length === 0 && keyword === 'type')
-    return new BadRequest('the body is not a JSON object')
+  const firstOf = (list: string): string => quote(String([params[list]].flat()[0]))
+  if (keyword === 'additionalProperties') return `unknown field ${firstOf(keyword)} in ${location}`
+  if (keyword === 'required') return `${location} lacks the field ${firstOf('requiredProperties')}`
+  if (keyword === 'dependentRequired')
+    return `${location} lacks the field ${firstOf('dependencies')}, which "${params.property}" requires`
+  if (keyword === 'maxItems')
+    return `${location} has more than ${params.limit} items; split the request`
+  if (path.length === 0 && keyword === 'type') return 'the body is not a JSON object'
   if (path.length === 0 && keyword === 'minProperties')
-    return new BadRequest('the body must have at least one field')
+    return 'the body must have at least one field'
   const title = titleAt(schema, path)
   const expected = title === undefined ? message : `must be ${title}`
   const value = path.reduce((parent, name) => Object(parent)[name], body)
-  if (typeof value === 'object' && value !== null) return new BadRequest(`${location} ${expected}`)
-  const actual = typeof value === 'string' ? quote(value) : value
-  return new BadRequest(`${location} ${expected}, not ${actual}`)
-}
-
-function firstOf(names: unknown): string {
-  return Array.isArray(names) ? String(names[0]) : ''
+  if (typeof value === 'object' && value !== null) return `${location} ${expected}`
+  return `${location} ${expected}, not ${typeof value === 'string' ? quote(value) : value}`
 }
 
 /** Returns the innermost schema title along `path`. */

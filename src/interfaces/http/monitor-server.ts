@@ -6,7 +6,7 @@ import { JSON_TYPE } from './exchange.ts'
 import { METRICS_TYPE } from './metrics.ts'
 import { RequestPipeline } from './pipeline.ts'
 import { type AccessCheck, createAccessCheck } from './request-checks.ts'
-import { failureResponse } from './response.ts'
+import { failureResponse, probeResponse } from './response.ts'
 
 /** What the monitor address reports on: one node, or all processes of a machine. */
 export interface Monitored {
@@ -29,11 +29,8 @@ export interface MonitorServer {
   stop(graceMs: number): Promise<void>
 }
 
-interface Answer {
-  readonly status: number
-  /** A string is the text of the metrics, and an object is sent as JSON. */
-  readonly body: string | object | undefined
-}
+/** A string is the text of the metrics, and an object is sent as JSON. */
+type Answer = { readonly status: number; readonly body: string | object | undefined }
 
 const CONNECTIONS_MAX = 128
 /** Requests have no body, so they fit into one round trip. */
@@ -82,10 +79,10 @@ async function answer(
   switch (path) {
     case '/livez':
     case '/healthz':
-      return verdict('live', await monitored.notLiveReasons())
+      return probeResponse('live', await monitored.notLiveReasons())
     case '/readyz':
     case '/readyz/writable':
-      return verdict('ready', await monitored.notReadyReasons(path !== '/readyz'))
+      return probeResponse('ready', await monitored.notReadyReasons(path !== '/readyz'))
     case '/metrics': {
       const refusal = checkScrape(headers, url)
       if (refusal) return failureResponse(refusal)
@@ -99,11 +96,6 @@ async function answer(
       return failureResponse(failure('unknown_route', message))
     }
   }
-}
-
-function verdict(name: 'live' | 'ready', reasons: readonly string[]): Answer {
-  if (reasons.length === 0) return { status: 200, body: { [name]: true } }
-  return { status: 503, body: { [name]: false, reasons } }
 }
 
 function send(response: ServerResponse, { status, body }: Answer): void {

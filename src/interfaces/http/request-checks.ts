@@ -148,31 +148,25 @@ function digest(text: string): Buffer {
 }
 
 /** Rejects requests that a proxy might have interpreted differently (request smuggling). */
-export function checkFraming({
-  headers,
-  httpVersion,
-  rawHeaders
-}: IncomingMessage): Failure | undefined {
+export function checkFraming(request: IncomingMessage): Failure | undefined {
+  const problem = framingProblem(request)
+  return problem === undefined ? undefined : failure('invalid_argument', problem)
+}
+
+function framingProblem({ headers, httpVersion, rawHeaders }: IncomingMessage): string | undefined {
   const { host, expect, 'transfer-encoding': coding } = headers
-  if (httpVersion !== '1.1' && httpVersion !== '1.0') {
-    return failure('invalid_argument', `HTTP/${httpVersion} is not supported; use HTTP/1.1`)
-  }
-  if (host === undefined && httpVersion === '1.1') {
-    return failure('invalid_argument', 'the Host header is missing; HTTP/1.1 requires it')
-  }
+  if (httpVersion !== '1.1' && httpVersion !== '1.0')
+    return `HTTP/${httpVersion} is not supported; use HTTP/1.1`
+  if (host === undefined && httpVersion === '1.1')
+    return 'the Host header is missing; HTTP/1.1 requires it'
   // Node.js uses the first Host header; a proxy may have used the last (RFC 9112, 3.2).
-  if (countHostHeaders(rawHeaders) > 1) {
-    return failure('invalid_argument', 'the request has several Host headers; send only one')
-  }
+  if (countHostHeaders(rawHeaders) > 1) return 'the request has several Host headers; send only one'
   if (coding !== undefined && (coding.toLowerCase() !== 'chunked' || httpVersion === '1.0')) {
-    return failure(
-      'invalid_argument',
-      `Transfer-Encoding ${quoteValue(coding)} in HTTP/${httpVersion} is not supported; use ` +
-        'chunked in HTTP/1.1'
-    )
+    const advice = 'use chunked in HTTP/1.1'
+    return `Transfer-Encoding ${quoteValue(coding)} in HTTP/${httpVersion} is not supported; ${advice}`
   }
   if (expect === undefined || expect.toLowerCase() === '100-continue') return undefined
-  return failure('invalid_argument', `Expect must be 100-continue, not ${quoteValue(expect)}`)
+  return `Expect must be 100-continue, not ${quoteValue(expect)}`
 }
 
 /** In `rawHeaders`, names and values alternate. */
@@ -185,39 +179,31 @@ function countHostHeaders(rawHeaders: readonly string[]): number {
   return hosts
 }
 
-export function parserFailure({ code, reason }: ParserError, headerBytesMax: number): Failure {
-  switch (code) {
-    case 'HPE_HEADER_OVERFLOW':
-      return failure(
-        'too_large',
-        `the request line and headers exceed the maximum of ${headerBytesMax} bytes`
-      )
-    case 'HPE_CHUNK_EXTENSIONS_OVERFLOW':
-      return failure('too_large', 'the chunk extensions are too long; omit them')
-    case 'ERR_HTTP_REQUEST_TIMEOUT':
-      return failure(
-        'invalid_argument',
-        'the request arrived too slowly; send it again without pauses'
-      )
-    case 'HPE_INVALID_URL':
-      return malformed('percent-encode spaces and non-ASCII characters in the path')
-    case 'HPE_INVALID_METHOD':
-      return malformed('unknown method; write it in upper case, such as PATCH')
-    case 'HPE_INVALID_EOF_STATE':
-      return malformed('the connection was closed before the end of the request')
-    case 'HPE_CLOSED_CONNECTION':
-      return malformed('more data arrived after a request with "Connection: close"')
-    case 'HPE_PAUSED_H2_UPGRADE':
-      return malformed('HTTP/2 is not supported; use HTTP/1.1')
-    case 'HPE_INVALID_CONSTANT':
-      return malformed('expected HTTP/1.1 after the path; write a space in the path as %20')
-    default:
-      return malformed(reason ?? 'it cannot be parsed')
-  }
+/** By the error code of Node.js's parser. */
+const MALFORMED: Readonly<Record<string, string>> = {
+  HPE_INVALID_URL: 'percent-encode spaces and non-ASCII characters in the path',
+  HPE_INVALID_METHOD: 'unknown method; write it in upper case, such as PATCH',
+  HPE_INVALID_EOF_STATE: 'the connection was closed before the end of the request',
+  HPE_CLOSED_CONNECTION: 'more data arrived after a request with "Connection: close"',
+  HPE_PAUSED_H2_UPGRADE: 'HTTP/2 is not supported; use HTTP/1.1',
+  HPE_INVALID_CONSTANT: 'expected HTTP/1.1 after the path; write a space in the path as %20'
 }
 
-function malformed(cause: string): Failure {
+export function parserFailure({ code = '', reason }: ParserError, bytesMax: number): Failure {
+  if (code === 'HPE_HEADER_OVERFLOW')
+    return failure(
+      'too_large',
+      `the request line and headers exceed the maximum of ${bytesMax} bytes`
+    )
+  if (code === 'HPE_CHUNK_EXTENSIONS_OVERFLOW')
+    return failure('too_large', 'the chunk extensions are too long; omit them')
+  if (code === 'ERR_HTTP_REQUEST_TIMEOUT')
+    return failure(
+      'invalid_argument',
+      'the request arrived too slowly; send it again without pauses'
+    )
+  const cause = MALFORMED[code] ?? reason ?? 'it cannot be parsed'
   // Start the parser's message in lower case, unless it begins with a name like Content-Length.
-  const text = /^[A-Z][a-z]+ /.test(cause) ? cause.charAt(0).toLowerCase() + cause.slice(1) : cause
+  const text = cause.replace(/^[A-Z](?=[a-z]+ )/, (letter) => letter.toLowerCase())
   return failure('invalid_argument', `malformed HTTP request: ${text}`)
 }

@@ -144,3 +144,8 @@ export function conflict(revision: number): Failure {
   const message = `not written: the condition failed because ${current}. Read the key and retry`
   return { code: 'conflict', message, outcome: 'not_applied', revision }
 }
+
+export function probeResponse(name: 'live' | 'ready', reasons: readonly string[]): ResponseParts {
+  const body = reasons.length === 0 ? { [name]: true } : { [name]: false, reasons }
+  return { status: reasons.length === 0 ? 200 : 503, code: undefined, headers: {}, body }
+}

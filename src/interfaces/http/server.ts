@@ -22,6 +22,7 @@ import { countUnsent } from './output/response-output.ts'
 import { RequestPipeline } from './pipeline.ts'
 import { originsOf, parserFailure } from './request-checks.ts'
 import { type Handlers, requestListener } from './request-listener.ts'
+import { probeResponse, send } from './response.ts'
 import { CLUSTER_ROUTES, seeds } from './routes/cluster.ts'
 import { keyHistory } from './routes/key-history.ts'
 import { KEY_ROUTES } from './routes/keys.ts'
@@ -124,7 +125,9 @@ function createRoutes(metrics: HttpMetrics, logger: Logger) {
   const files = lazily(async () => new (await import('./routes/files.ts')).FileRoutes(logger))
   const file: Handler = async (request, reply) => (await files()).handle(request, reply)
   const document = Buffer.from(JSON.stringify(openApiDocument(API)))
-  const live: Handler = (_request, reply) => reply.send({ live: true })
+  const live: Handler = (_request, reply) => send(reply, probeResponse('live', []))
+  const ready: Handler = ({ backend, endpoint }, reply) =>
+    send(reply, probeResponse('ready', backend().notReadyReasons(endpoint === 'readyzWritable')))
   const handlers: Handlers = {
     ...handlersOf({
       ...KEY_ROUTES,
@@ -159,8 +162,8 @@ function createRoutes(metrics: HttpMetrics, logger: Logger) {
     },
     livez: live,
     healthz: live,
-    readyz: readinessHandler(false),
-    readyzWritable: readinessHandler(true)
+    readyz: ready,
+    readyzWritable: ready
   }
   const endStreams = (): void => {
     watches.end()
@@ -185,14 +188,6 @@ function loadedRoutes<Name extends EndpointName>(
   >
 }
 
-function readinessHandler(forWrites: boolean): Handler {
-  return (request, reply) => {
-    const reasons = request.backend().notReadyReasons(forWrites)
-    if (reasons.length === 0) reply.send({ ready: true })
-    else reply.code(503).send({ ready: false, reasons })
-  }
-}
-
 /** Gives what Node.js would answer by itself, or not at all, the error format of the API. */
 function answerMalformed(server: Server, pipeline: RequestPipeline, logger: Logger): void {
   server.on('clientError', (error: NodeJS.ErrnoException, socket: Socket) => {
@@ -203,15 +198,20 @@ function answerMalformed(server: Server, pipeline: RequestPipeline, logger: Logg
     // response to its first request.
     else if (socket.bytesRead === 0) closeGracefully(socket)
     else
-      pipeline.end(socket, (needsResponse) =>
-        closeGracefully(socket, needsResponse ? parserFailure(error, HEADER_BYTES_MAX) : undefined)
-      )
+      pipeline
+        .of(socket)
+        .end((needsResponse) =>
+          closeGracefully(
+            socket,
+            needsResponse ? parserFailure(error, HEADER_BYTES_MAX) : undefined
+          )
+        )
   })
   server.on('connect', (_request, socket: Socket) => {
     // Handle errors here, because Node.js has removed its own listeners from this socket.
     socket.on('error', () => socket.destroy())
     const refusal = failure('unknown_route', 'CONNECT is not supported; this node is not a proxy')
-    pipeline.end(socket, () => closeGracefully(socket, refusal))
+    pipeline.of(socket).end(() => closeGracefully(socket, refusal))
   })
   // `checkFraming` answers unknown Expect values. Node.js itself answers 100-continue.
   server.on('checkExpectation', (request, response) => server.emit('request', request, response))
@@ -219,7 +219,7 @@ function answerMalformed(server: Server, pipeline: RequestPipeline, logger: Logg
 
 /** Whether a request may be late: it uploads a file, or the node has stopped reading it. */
 function mayBeLate(socket: Socket, pipeline: RequestPipeline): boolean {
-  return uploading.has(socket) || pipeline.isBacklogged(socket)
+  return uploading.has(socket) || pipeline.of(socket).isBacklogged
 }
 
 export function openServer(

@@ -1,11 +1,8 @@
 import { KEY_OWNER, REDIS_KEYS, ROWS, TABLES } from '../../../base/protocol/inspection/browsing.ts'
 import { DATABASE_PARAMETER } from './redis.ts'
 import { PAGE_ENTRIES_DEFAULT } from './scans.ts'
-import { GET, KEY_QUERY, respondsWith, timeout, wholeNumber } from './schemas.ts'
+import { GET, KEY_QUERY, respondsWith, text, timeout, wholeNumber } from './schemas.ts'
 import type { Endpoints } from './types.ts'
-
-const text = (title: string, description: string) =>
-  ({ type: 'string', title, description }) as const
 
 export const limit = wholeNumber(1, 1_000, 'The maximum number of items.', {
   default: PAGE_ENTRIES_DEFAULT

@@ -1,9 +1,12 @@
 import {
   contentEncoding,
+  countField,
   json,
   PROBLEM,
   respondsWith,
   strictObject,
+  text,
+  textField,
   timeout,
   wholeNumber
 } from './schemas.ts'
@@ -15,14 +18,14 @@ export const LIST_LIMIT = wholeNumber(1, 10_000, 'For a folder: the maximum numb
 
 const FILE_FIELDS = {
   path: { type: 'string' },
-  size: { type: 'integer', minimum: 0, description: 'The length in bytes.' },
-  etag: { type: 'string', description: 'The ETag, without double quotes.' },
-  type: { type: 'string', description: 'The media type.' },
+  size: countField('The length in bytes.'),
+  etag: textField('The ETag, without double quotes.'),
+  type: textField('The media type.'),
   modified: { type: 'integer', description: 'When the file was written, in Unix ms.' },
   metadata: { type: 'object', additionalProperties: { type: 'string' } }
 } as const
 
-const name = { type: 'string', description: 'The path relative to the listed folder.' } as const
+const name = textField('The path relative to the listed folder.')
 const FILE_INFO = strictObject(Object.keys(FILE_FIELDS), FILE_FIELDS)
 const LISTED_FILE = strictObject(['kind', 'name', ...Object.keys(FILE_FIELDS)], {
   kind: { type: 'string', const: 'file' },
@@ -36,7 +39,7 @@ const LISTED_FOLDER = strictObject(['kind', 'name', 'path'], {
 })
 const FOLDER_PAGE = strictObject(['entries'], {
   entries: { type: 'array', items: { oneOf: [LISTED_FILE, LISTED_FOLDER] } },
-  next: { type: 'string', description: 'Present if more pages follow. Pass it as `after`.' }
+  next: textField('Present if more pages follow. Pass it as `after`.')
 })
 
 /** By their names in the OpenAPI document. */
@@ -95,11 +98,7 @@ export const FILE_ENDPOINTS = {
         type: 'boolean',
         description: 'For a folder: also list the files in all subfolders.'
       },
-      after: {
-        type: 'string',
-        title: 'a path',
-        description: 'For a folder: the `next` field of the previous page.'
-      },
+      after: text('a path', 'For a folder: the `next` field of the previous page.'),
       limit: LIST_LIMIT
     },
     responses: {

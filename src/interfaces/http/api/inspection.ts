@@ -24,6 +24,7 @@ import {
   KEY_QUERY,
   respondsWith,
   strictObject,
+  text,
   timeout,
   wholeNumber
 } from './schemas.ts'
@@ -182,7 +183,7 @@ export const INSPECTION_API = {
         32,
         'The number of nodes to add. They are named `new-1`, `new-2` and so on.'
       ),
-      zone: { type: 'string', title: 'a zone', description: 'The zone of the added nodes.' }
+      zone: text('a zone', 'The zone of the added nodes.')
     },
     responses: respondsWith('The moves, with estimates of their size and duration.', PLAN),
     errors: [...READ.errors, 'unknown_node', 'timeout']

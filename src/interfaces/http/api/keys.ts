@@ -13,6 +13,7 @@ import {
   revision,
   SESSION_HEADERS,
   strictObject,
+  text,
   ttl,
   WRITE_HEADERS,
   wholeNumber
@@ -35,11 +36,10 @@ const writeIfNoneMatch = {
   description: 'With `*`, write only if the key does not exist.'
 } as const
 
-const readIfNoneMatch = {
-  type: 'string',
-  title: 'a list of ETags',
-  description: 'Respond with 304 if the ETag of the key is in this list.'
-} as const
+const readIfNoneMatch = text(
+  'a list of ETags',
+  'Respond with 304 if the ETag of the key is in this list.'
+)
 
 const byteCount = (description: string) =>
   wholeNumber(0, VALUE_BYTES_MAX, description, { unit: 'bytes' })

@@ -6,6 +6,7 @@ import {
   SEMAPHORE_LIMIT_MAX
 } from '../../../base/protocol/limits.ts'
 import {
+  countField,
   GET,
   jsonBody,
   KEY_QUERY,
@@ -109,7 +110,7 @@ const STATE = {
       held: { const: true },
       token,
       owner: { type: 'string' },
-      expiresIn: { ...count, description: 'The remaining TTL in ms.' },
+      expiresIn: countField('The remaining TTL in ms.'),
       waiters: count,
       shared: { type: 'boolean' },
       holders: { type: 'integer', minimum: 1 },
@@ -117,7 +118,7 @@ const STATE = {
     }),
     strictObject(['held', 'token'], {
       held: { const: false },
-      token: { ...count, description: 'The token of the last grant, or 0 if none is stored.' }
+      token: countField('The token of the last grant, or 0 if none is stored.')
     })
   ]
 }

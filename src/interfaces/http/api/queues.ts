@@ -1,17 +1,26 @@
 import { TTL_MS_MAX, VALUE_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { bytes } from './scans.ts'
-import { GET, respondsWith, strictObject, timeout, WRITE_HEADERS, wholeNumber } from './schemas.ts'
+import {
+  countField,
+  GET,
+  respondsWith,
+  strictObject,
+  text,
+  textField,
+  timeout,
+  WRITE_HEADERS,
+  wholeNumber
+} from './schemas.ts'
 import type { Endpoints } from './types.ts'
 
 export const JOBS_LIMIT = wholeNumber(1, 1_000, 'The maximum number of jobs in the page.', {
   default: 100
 })
 
-const prefix = {
-  type: 'string',
-  title: 'a key prefix',
-  description: 'The namespace of the client that was passed to `queue`. By default there is none.'
-} as const
+const prefix = text(
+  'a key prefix',
+  'The namespace of the client that was passed to `queue`. By default there is none.'
+)
 
 const id = { type: 'string', title: 'the id of a job' } as const
 const count = { type: 'integer', minimum: 0 } as const
@@ -46,7 +55,7 @@ function pageOf(required: readonly string[], fields: object) {
     value: bytes,
     ...fields
   })
-  const next = { type: 'string', description: 'Absent on the last page.' }
+  const next = textField('Absent on the last page.')
   const page = strictObject(['entries'], { entries: { type: 'array', items: job }, next })
   return respondsWith('A page, in the order of the ids. It may be shorter than `limit`.', page)
 }
@@ -81,9 +90,9 @@ export const QUEUE_ENDPOINTS = {
     query: PAGE_QUERY,
     responses: pageOf(['state', 'attempts'], {
       state: { type: 'string', enum: ['waiting', 'delayed', 'blocked', 'running'] },
-      attempts: { ...count, description: 'How many attempts have begun.' },
-      dueIn: { ...count, description: 'The time until a delayed job is due, in ms.' },
-      error: { type: 'string', description: 'Why an earlier attempt failed.' }
+      attempts: countField('How many attempts have begun.'),
+      dueIn: countField('The time until a delayed job is due, in ms.'),
+      error: textField('Why an earlier attempt failed.')
     })
   },
   countJobs: {
@@ -94,8 +103,8 @@ export const QUEUE_ENDPOINTS = {
     responses: respondsWith(
       'The counts, which are not a snapshot.',
       strictObject(['pending', 'delayed', 'dead'], {
-        pending: { ...count, description: 'The jobs that are waiting, delayed or running.' },
-        delayed: { ...count, description: 'The pending jobs that are not due yet.' },
+        pending: countField('The jobs that are waiting, delayed or running.'),
+        delayed: countField('The pending jobs that are not due yet.'),
         dead: count
       })
     )
@@ -106,8 +115,8 @@ export const QUEUE_ENDPOINTS = {
     summary: 'List dead letters',
     query: PAGE_QUERY,
     responses: pageOf(['error'], {
-      error: { type: 'string', description: 'Why the last attempt failed.' },
-      stack: { type: 'string', description: 'The stacks of that error and its causes.' }
+      error: textField('Why the last attempt failed.'),
+      stack: textField('The stacks of that error and its causes.')
     })
   },
   retryJob: {

@@ -9,6 +9,7 @@ import {
   revision,
   SESSION_HEADERS,
   strictObject,
+  textField,
   WRITE_HEADERS,
   wholeNumber
 } from './schemas.ts'
@@ -76,10 +77,7 @@ const PAGE = strictObject(['entries'], {
     })
   },
   ...LISTING_FIELDS,
-  cursor: {
-    type: 'string',
-    description: 'The cursor for the next page; absent on the last page.'
-  }
+  cursor: textField('The cursor for the next page; absent on the last page.')
 })
 
 export const SCAN_ENDPOINTS = {

@@ -22,11 +22,7 @@ export const ttl = wholeNumber(
   { unit: 'milliseconds' }
 )
 
-export const expiresIn = {
-  type: 'integer',
-  minimum: 0,
-  description: 'The remaining TTL in ms, if the key has one.'
-} as const
+export const expiresIn = countField('The remaining TTL in ms, if the key has one.')
 
 export const keepTtl = {
   type: 'boolean',
@@ -164,8 +160,8 @@ export const RESPONSE_HEADERS = {
 
 export const PROBLEM = strictObject(['error'], {
   error: strictObject(['code', 'message', 'outcome', 'retryable'], {
-    code: { type: 'string', description: 'A stable error code; see docs/errors.md.' },
-    message: { type: 'string', description: 'An explanation for people. The text may change.' },
+    code: textField('A stable error code; see docs/errors.md.'),
+    message: textField('An explanation for people. The text may change.'),
     outcome: {
       enum: ['not_applied', 'unknown'],
       description:
@@ -176,15 +172,14 @@ export const PROBLEM = strictObject(['error'], {
       type: 'boolean',
       description: 'Whether a retry may succeed without applying the request twice.'
     },
-    owner: {
-      type: 'string',
-      description: 'For the error `locked`: the `owner` label of the client that holds the lock.'
-    },
+    owner: textField(
+      'For the error `locked`: the `owner` label of the client that holds the lock.'
+    ),
     since: {
       type: 'integer',
       description: 'For the error `locked`: when the lock was granted, in ms since the Unix epoch.'
     },
-    key: { type: 'string', description: 'For the error `out_of_bounds`: the key as text.' },
+    key: textField('For the error `out_of_bounds`: the key as text.'),
     value: {
       type: 'integer',
       description: 'For the error `out_of_bounds`: the counter without the increment.'
@@ -193,10 +188,7 @@ export const PROBLEM = strictObject(['error'], {
       type: 'integer',
       description: 'For the error `out_of_bounds`: the remaining TTL in ms, if the key has one.'
     },
-    id: {
-      type: 'string',
-      description: 'The id of a transaction with an unknown outcome, for `GET /v1/txn/{id}`.'
-    }
+    id: textField('The id of a transaction with an unknown outcome, for `GET /v1/txn/{id}`.')
   })
 })
 
@@ -242,3 +234,16 @@ export const respondsWith = (
 
 export const offByDefault = (description: string) =>
   ({ type: 'boolean', default: false, description }) as const
+
+/** A query parameter or header. `title` completes "NAME must be ...". */
+export function text(title: string, description: string) {
+  return { type: 'string', title, description } as const
+}
+
+export function textField(description: string) {
+  return { type: 'string', description } as const
+}
+
+export function countField(description: string) {
+  return { type: 'integer', minimum: 0, description } as const
+}

@@ -1,11 +1,11 @@
 import { KEY_HISTORY } from '../../../base/protocol/inspection/browsing.ts'
 import { limit } from './browsing.ts'
 import { RANGE } from './scans.ts'
-import { GET, KEY_QUERY, offByDefault, respondsWith, SESSION_HEADERS } from './schemas.ts'
+import { GET, KEY_QUERY, offByDefault, respondsWith, SESSION_HEADERS, text } from './schemas.ts'
 import type { Endpoints, ResponseShape } from './types.ts'
 
 const WATCH_QUERY = {
-  key: { type: 'string', title: 'a key', description: 'Watch this key only.' },
+  key: text('a key', 'Watch this key only.'),
   prefix: { ...RANGE.prefix, description: 'Watch all keys with this prefix, which may be empty.' },
   from: {
     type: 'string',
@@ -17,13 +17,11 @@ const WATCH_QUERY = {
     'Begin with the events `reset`, a `put` for each key, and `synced`, and repeat them in ' +
       'place of `compacted`. Their `id` is empty until `synced`.'
   ),
-  since: {
-    type: 'string',
-    title: 'a time',
-    description:
-      'Begin in the past: a duration such as `10m`, an ISO 8601 time with its zone, or Unix ms. ' +
+  since: text(
+    'a time',
+    'Begin in the past: a duration such as `10m`, an ISO 8601 time with its zone, or Unix ms. ' +
       'Needs history.'
-  },
+  ),
   previous: offByDefault(
     'Add `previous`, with `value` and `revision`, to each change of an existing key, or ' +
       '`previousLost` if that value was damaged on disk. Needs history.'

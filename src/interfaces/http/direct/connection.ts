@@ -7,7 +7,7 @@ import { tryReserveBody } from '../body.ts'
 import type { Connections } from '../connections.ts'
 import type { HttpMetrics } from '../metrics.ts'
 import type { ResponseOutput } from '../output/response-output.ts'
-import type { RequestPipeline } from '../pipeline.ts'
+import type { RequestPipeline, RequestQueue } from '../pipeline.ts'
 import type { ResponseParts } from '../response.ts'
 import { HeadReader, type RequestHead } from './request-head.ts'
 import { writeResponse } from './response-writer.ts'
@@ -62,6 +62,7 @@ class DirectConnection {
   readonly #deps: DirectDeps
   readonly #socket: Socket
   readonly #parser: Parser
+  readonly #queue: RequestQueue
   readonly #heads = new HeadReader()
   readonly #dataListener = this.#onData.bind(this)
   readonly #endListener = this.#onEnd.bind(this)
@@ -76,6 +77,7 @@ class DirectConnection {
     this.#deps = deps
     this.#socket = socket
     this.#parser = parser
+    this.#queue = deps.pipeline.of(socket)
   }
 
   attach(): void {
@@ -116,9 +118,9 @@ class DirectConnection {
   }
 
   #tryServe(head: RequestHead, chunk: Buffer): boolean {
-    const { routes, pipeline, connections, metrics } = this.#deps
+    const { routes, connections, metrics } = this.#deps
     const socket = this.#socket
-    if (connections.isEnding || !pipeline.isBetweenRequests(socket)) return false
+    if (connections.isEnding || !this.#queue.isBetweenRequests) return false
     const { headBytes, bodyBytes } = head
     const body = new Uint8Array(chunk.buffer, chunk.byteOffset + headBytes, bodyBytes)
     const call = routes.prepare(socket, head, body)
@@ -127,7 +129,7 @@ class DirectConnection {
     const startedAt = realClock.monotonic()
     this.#call = call
     metrics.inFlight++
-    pipeline.setDirect(socket, true)
+    this.#queue.isDirect = true
     connections.markUsed(socket)
     const cancel = routes.run(call, (response, output) => {
       if (this.#call !== call) return
@@ -142,13 +144,12 @@ class DirectConnection {
   }
 
   #finish(response: ResponseParts, output: ResponseOutput | undefined): void {
-    const { pipeline, server } = this.#deps
     const socket = this.#socket
     this.#call = undefined
     this.#cancel = undefined
-    pipeline.setDirect(socket, false)
+    this.#queue.isDirect = false
     if (!socket.writable) return
-    writeResponse(socket, response, server.keepAliveTimeout)
+    writeResponse(socket, response, this.#deps.server.keepAliveTimeout)
     if (socket.writableLength === 0) output?.end()
     else if (output !== undefined) socket.write('', () => output.end())
     if (this.#hasEnded) this.#parser.onEnd()

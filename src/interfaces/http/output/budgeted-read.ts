@@ -1,4 +1,5 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
+import { type Coroutine, suspend, Task, within } from '../../../base/platform/coroutine.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
 import { type Failure, failure } from '../../../base/protocol/errors.ts'
 import type { MayHold } from '../../../client/routing/calls/types.ts'
@@ -91,37 +92,26 @@ export class BudgetedRead<O> {
 
   #postpone(output: ResponseOutput): void {
     for (const release of this.#releases.splice(0)) release()
-    const stops: Cancel[] = []
-    let isWaiting = true
-    const stop = (): boolean => {
-      const wasWaiting = isWaiting
-      isWaiting = false
-      for (const each of stops.splice(0)) each()
-      return wasWaiting
-    }
-    const giveUp = (): void => {
-      if (stop()) this.#read.fail(NO_BUDGET)
-    }
-    const { isPipelined } = output
-    const wait = (): void => {
-      // The timeout of a pipelined request does not include the time for earlier responses.
-      if (isPipelined) this.#deadline = realClock.monotonic() + this.#read.timeoutMs
-      const onGranted = (): void => {
-        if (stop()) this.#repeat()
-      }
-      stops.push(output.wait(this.#neededBytes, onGranted))
-      stops.push(realTimers.after(this.#deadline - realClock.monotonic(), giveUp))
-    }
-    this.#cancel = giveUp
-    stops.push(output.whenFirst(wait))
-    output.onEnd(giveUp)
+    const waiting = new Task(this.#awaitRoom(output), (remainingMs) => {
+      if (remainingMs <= 0) return this.#read.fail(NO_BUDGET)
+      this.#neededBytes = 0
+      this.#isGranted = true
+      this.#attempt(remainingMs)
+    })
+    this.#cancel = () => waiting.end(0)
+    output.onEnd(this.#cancel)
+    waiting.start()
   }
 
-  #repeat(): void {
-    const remainingMs = Math.floor(this.#deadline - realClock.monotonic())
-    this.#neededBytes = 0
-    this.#isGranted = true
-    if (remainingMs > 0) this.#attempt(remainingMs)
-    else this.#read.fail(NO_BUDGET)
+  /** Returns the time that is left for the next attempt. */
+  *#awaitRoom(output: ResponseOutput): Coroutine<number> {
+    if (output.isPipelined) {
+      yield* suspend((done) => output.whenFirst(done))
+      // The timeout of a pipelined request does not include the time for earlier responses.
+      this.#deadline = realClock.monotonic() + this.#read.timeoutMs
+    }
+    const grant = suspend<Cancel>((done) => output.wait(this.#neededBytes, done))
+    const release = yield* within(realTimers, this.#deadline - realClock.monotonic(), grant)
+    return release === undefined ? 0 : Math.floor(this.#deadline - realClock.monotonic())
   }
 }

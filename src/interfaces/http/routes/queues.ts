@@ -20,7 +20,6 @@ import { BadRequest } from '../bad-request.ts'
 import type { EndpointCall, Routes } from '../endpoint-call.ts'
 import type { HttpReply } from '../exchange.ts'
 import {
-  digestOfTransaction,
   type IdempotencyKey,
   idempotentRequestOf,
   markRepeatable,
@@ -221,9 +220,7 @@ function writeJob(
   const transaction = { if: [], steps: [...steps, ...traceSteps], otherwise: [] }
   const done = (outcome: TransactionOutcome): void =>
     finish(outcome.ok ? { ok: true, body: { id }, groups: outcome.groups } : outcome)
-  if (idempotencyKey === undefined) return backend.transact(transaction, options, done)
-  const digest = digestOfTransaction(transaction)
-  return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, done)
+  return transactIdempotent(backend, { transaction, idempotencyKey }, options, done)
 }
 
 function traceStepsOf({ prefix, id, delayMs, traceContext: value }: NewJob) {

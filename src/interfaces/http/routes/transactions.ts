@@ -12,7 +12,7 @@ import { admit } from '../admission.ts'
 import { BadRequest, quoteValue } from '../bad-request.ts'
 import type { EndpointCall } from '../endpoint-call.ts'
 import { type HttpReply, JSON_TYPE } from '../exchange.ts'
-import { digestOfTransaction, transactIdempotent } from '../idempotency.ts'
+import { transactIdempotent } from '../idempotency.ts'
 import { jsonBytes } from '../json-bytes.ts'
 import { BudgetedRead } from '../output/budgeted-read.ts'
 import { jsonStream } from '../output/json-stream.ts'
@@ -40,12 +40,8 @@ function txn(call: EndpointCall<'txn'>): void {
   const { timeoutMs: remainingMs, trace } = call.options
   const transaction = readTransaction(call.body, call.query.encoding)
   const session = readSession(reply, backend)
-  const start = (timeoutMs: number, mayHold: MayHold, end: OnOutcome): Cancel => {
-    const options = { timeoutMs, trace, mayHold }
-    if (idempotencyKey === undefined) return backend.transact(transaction, options, end)
-    const digest = digestOfTransaction(transaction)
-    return transactIdempotent(backend, { transaction, idempotencyKey, digest }, options, end)
-  }
+  const start = (timeoutMs: number, mayHold: MayHold, end: OnOutcome): Cancel =>
+    transactIdempotent(backend, { transaction, idempotencyKey }, { timeoutMs, trace, mayHold }, end)
   const target = targetOf(backend.output, reply.raw)
   const read = (timeoutMs: number, finish: OnOutcome): Cancel =>
     new BudgetedRead(target, {

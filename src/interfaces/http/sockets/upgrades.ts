@@ -62,7 +62,7 @@ export class SocketUpgrades {
     server.on('upgrade', (request, socket: Socket, head) => {
       // Handle errors here, because Node.js has removed its own listeners from this socket.
       socket.on('error', () => socket.destroy())
-      pipeline.end(socket, () => this.#upgrade(request, socket, head))
+      pipeline.of(socket).end(() => this.#upgrade(request, socket, head))
     })
   }
 
