@@ -33,6 +33,19 @@ export class Slab {
     return bytes.subarray(0, length)
   }
 
+  /**
+   * Runs `work`, and returns a function to call at most once, when all that `work` has allocated is
+   * out of use. It lets the slab reuse that space, unless later allocations lie beyond it.
+   */
+  borrow(work: () => void): () => void {
+    const [first, from] = [this.#block, this.#used]
+    work()
+    const [last, to] = [this.#block, this.#used]
+    return () => {
+      if (this.#block === last && this.#used === to) this.#used = last === first ? from : 0
+    }
+  }
+
   copy(bytes: Uint8Array): Uint8Array {
     const copy = this.allocate(bytes.length)
     copy.set(bytes)

@@ -1,9 +1,10 @@
 import { PAGE_BYTES } from '../../../base/platform/state-store.ts'
+import { Slab } from '../../../base/protocol/encoding/slab.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { decodeRecord } from '../../../base/protocol/keys/record.ts'
 import type { GroupEntry, MergedScanRequest } from '../../../base/protocol/reads/merged-scan.ts'
 import { keyAfter, type ScanRequest } from '../../../base/protocol/reads/scan.ts'
-import { runUnlessDamaged } from '../../state/rows/damage.ts'
+import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import { userKeyOf } from '../../state/rows/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
 import type { FirstKeys } from '../../storage/index/first-keys.ts'
@@ -22,6 +23,9 @@ import {
  */
 const WAITING_PAGE_BYTES = 256 * 1024
 
+/** One page after another reads its records into the same block, which leaves no garbage. */
+const recordSlab = new Slab()
+
 /** What several groups have at the beginning of a span, at one moment. */
 export interface IndexedPage {
   /** In the order of the scan, and without those of the `separate` groups. */
@@ -36,6 +40,8 @@ export interface IndexedPage {
   readonly separate: ReadonlyMap<GroupId, RangePage | undefined>
   /** The size of the rows of all groups. */
   readonly bytes: number
+  /** Lets the next page overwrite the rows and the values of the entries. Call at most once. */
+  readonly release: () => void
 }
 
 interface PageQuery extends Pick<MergedScanRequest, 'scan'> {
@@ -77,7 +83,10 @@ function readPage(
   const { scan } = query
   const { bound } = keys
   const stored: StoredRows = { rows: [], entries: [], expiring: new Set(), bound, bytes: 0 }
-  if (!runUnlessDamaged(() => readRows(keys, replicas, query, stored))) return undefined
+  const release = resultUnlessDamaged(() =>
+    recordSlab.borrow(() => readRows(keys, replicas, query, stored))
+  )
+  if (release === undefined) return undefined
   const next = stored.bound && userKeyOf(stored.bound)
   const covered = scan.reverse
     ? { ...scan, start: next ?? scan.start }
@@ -92,7 +101,7 @@ function readPage(
     }
   }
   const entries = stored.entries.filter(({ group }) => !separate.has(group))
-  return { entries, next, covered, separate, bytes: stored.bytes }
+  return { entries, next, covered, separate, bytes: stored.bytes, release }
 }
 
 export function hasHolds({ state: { transactions } }: Replica, span: ScanRequest): boolean {
@@ -115,7 +124,7 @@ function readRows(
     }
     const replica = byGroup[group]
     const view = replica?.state.quarantine === undefined ? replica?.tryRead() : undefined
-    const row = view?.row(used)
+    const row = view?.row(used, recordSlab)
     if (replica === undefined || view === undefined || row === undefined) continue
     stored.rows.push({ group, row: [rowKey, row] })
     stored.bytes += row.length

@@ -1,6 +1,7 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { DiskFault } from '../../../base/platform/disk.ts'
 import type { KeysQuery } from '../../../base/platform/state-store.ts'
+import type { Slab } from '../../../base/protocol/encoding/slab.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { KeyRecord } from '../../../base/protocol/keys/record.ts'
 import { sectionOfKey } from '../../../base/protocol/redis/databases.ts'
@@ -78,7 +79,7 @@ export interface ReadView extends PeekView {
   /** One page of a large Redis value. */
   page(pageSet: PageSet, number: number): Uint8Array | undefined
   /** The stored row of a key that the key index lists. Ask only if no row is in quarantine. */
-  row(row: UsedRow): Uint8Array | undefined
+  row(row: UsedRow, slab: Slab): Uint8Array | undefined
   /** A synchronous `range`. Returns undefined unless the keys of the page are cached. */
   cachedRange(options: RangeOptions): RangePage | undefined
   /** Like `range`, without the values. Ask only if no row is in quarantine. */
@@ -211,8 +212,8 @@ export class PartitionView implements ReadView {
     })
   }
 
-  row({ group, key, part }: UsedRow): Uint8Array | undefined {
-    return this.#deps.cache.table(group).get(key, part)
+  row({ group, key, part }: UsedRow, slab: Slab): Uint8Array | undefined {
+    return this.#deps.cache.table(group).get(key, part, slab)
   }
 
   cachedRange(options: RangeOptions): RangePage | undefined {

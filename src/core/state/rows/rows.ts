@@ -1,3 +1,4 @@
+import type { Slab } from '../../../base/protocol/encoding/slab.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { hashItem, type ItemHash, MultisetHash } from './multiset-hash.ts'
 import type { Quarantine } from './quarantine.ts'
@@ -14,9 +15,10 @@ export interface Table {
   /**
    * The table may keep `key`, so the caller must not modify it afterwards. A caller that needs only
    * the `head` of a row must not use its value, which may be incomplete. The head of a key record
-   * has all other fields, and that of any other row its first VALUE_HEAD_BYTES.
+   * has all other fields, and that of any other row its first VALUE_HEAD_BYTES. A scan
+   * passes `scanSlab` for the rows that are not in memory, which are then rarely cached.
    */
-  get(key: Uint8Array, part?: RecordPart): Uint8Array | undefined
+  get(key: Uint8Array, part?: RecordPart, scanSlab?: Slab): Uint8Array | undefined
   /**
    * An undefined `value` deletes the row. The table keeps both arrays, so they must not be modified
    * later, and must not be views into a large buffer such as a frame.

@@ -1,5 +1,6 @@
 import { assert, panic } from '../../../base/platform/assert.ts'
 import type { StateWrite } from '../../../base/platform/state-store.ts'
+import type { Slab } from '../../../base/protocol/encoding/slab.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { hasWholeHeader } from '../../state/keys/keys.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'
@@ -174,7 +175,7 @@ export class GroupCache implements Table {
     return !this.#switching && !this.#isAbandoned && this.#dirty.length > 0
   }
 
-  get(key: Uint8Array, part: RecordPart = 'whole'): Uint8Array | undefined {
+  get(key: Uint8Array, part: RecordPart = 'whole', scanSlab?: Slab): Uint8Array | undefined {
     const slot = this.#records.find(key)
     if (slot !== undefined) {
       if (part === 'whole' && this.quarantine?.valueAt(key)) throw this.reportBadRow(key)
@@ -194,8 +195,8 @@ export class GroupCache implements Table {
       this.#onUncached(key, known)
       return known.head
     }
-    const located = reader.atCachedLocation(storeKey, part !== 'head')
-    if (located !== undefined) return this.#onLocated(key, located)
+    const located = reader.atCachedLocation(storeKey, part !== 'head', scanSlab)
+    if (located !== undefined) return this.#onLocated(key, located, scanSlab ? 'scan' : 'get')
     const isEnough = key[0] === DATA_PREFIX[0] ? hasWholeHeader : ANY_HEAD
     const stored = part === 'head' ? reader.getHead(storeKey, isEnough) : reader.lookUp(storeKey)
     if (stored === undefined) {
@@ -237,8 +238,8 @@ export class GroupCache implements Table {
   }
 
   /** While the page cache has it, reading such a record again costs little more than caching it. */
-  #onLocated(key: Uint8Array, record: Uint8Array): Uint8Array {
-    const isAdmitted = isCacheable(record) && (this.#cache.admitsCheapRecord() || this.isCold)
+  #onLocated(key: Uint8Array, record: Uint8Array, reader: 'get' | 'scan'): Uint8Array {
+    const isAdmitted = isCacheable(record) && (this.#cache.admitsCheapRecord(reader) || this.isCold)
     if (isAdmitted) this.#records.addClean(key, record)
     else this.#onUncached(key, record)
     return record
@@ -345,14 +346,8 @@ export class GroupCache implements Table {
     const emptyRows = this.#flushingRows
     this.#flushingRows = this.#dirtyRows
     this.#dirtyRows = emptyRows
-    this.#dirty = []
-    this.#dirtyBytes = 0
-    this.#dirtyBlockBytes = 0
-    this.unreadBytes = 0
-    this.#keyCopyBytes = 0
-    this.#memoryOnlyBytes = 0
+    this.#resetDirty()
     this.#flushNumber++
-    this.#uncached = undefined
     if (!this.#live) {
       this.#live = true
       batch.push(this.pointerWrite({ generation: this.#generation, live: true }))
@@ -380,6 +375,13 @@ export class GroupCache implements Table {
       batch.push(isKeeping ? { ...write, mayKeepValue: true } : write)
     }
     this.#keepingValues.clear()
+  }
+
+  #resetDirty(): void {
+    this.#dirty = []
+    this.#dirtyBytes = this.#dirtyBlockBytes = this.unreadBytes = 0
+    this.#keyCopyBytes = this.#memoryOnlyBytes = 0
+    this.#uncached = undefined
   }
 
   onFlushed(): void {
@@ -445,16 +447,10 @@ export class GroupCache implements Table {
     this.#generation = generation
     this.#prefix = statePrefix(this.group, generation)
     this.#live = live
-    this.#dirty = []
-    this.#dirtyBytes = 0
-    this.#dirtyBlockBytes = 0
-    this.unreadBytes = 0
-    this.#keyCopyBytes = 0
-    this.#memoryOnlyBytes = 0
+    this.#resetDirty()
     this.#flushing = undefined
     this.#records.clear()
     this.#keepingValues.clear()
-    this.#uncached = undefined
     this.#storedKeys.clear()
     this.directory.clear()
     this.#nodeKeys.clear()

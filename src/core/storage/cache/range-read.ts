@@ -374,9 +374,5 @@ function merge(
     if (value !== undefined) all.push([key, value])
   }
   for (; at < entries.length; at++) all.push(entries[at] as (typeof entries)[number])
-  if (last === undefined) return { entries: all, next: undefined }
-  if (reverse) return { entries: all, next: last }
-  const next = new Uint8Array(last.length + 1)
-  next.set(last)
-  return { entries: all, next }
+  return { entries: all, next: last === undefined || reverse ? last : keyAfter(last) }
 }

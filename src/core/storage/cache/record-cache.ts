@@ -35,7 +35,7 @@ const RECORD_BYTES_MAX = 4 * 1024
 /** The least that the slab allocates between two rotations of all groups. */
 const ROTATION_BYTES_MIN = 1024 * 1024
 /** A cache that is over half full takes one in this many records that are cheap to read again. */
-const CHEAP_READS_PER_ADMISSION = 4
+const CHEAP_READS_PER_ADMISSION = { get: 4, scan: 31 } as const
 
 export const isCacheable = ({ length }: { readonly length: number }): boolean =>
   length <= RECORD_BYTES_MAX
@@ -209,8 +209,9 @@ export class RecordCache {
    * Popular records still get in after a few reads, while scans and uniform reads evict less and
    * leave less to the full garbage collections.
    */
-  admitsCheapRecord(): boolean {
-    return 2 * this.#bytes < this.#bytesMax || ++this.#cheapReads % CHEAP_READS_PER_ADMISSION === 0
+  admitsCheapRecord(reader: 'get' | 'scan'): boolean {
+    if (2 * this.#bytes < this.#bytesMax) return true
+    return ++this.#cheapReads % CHEAP_READS_PER_ADMISSION[reader] === 0
   }
 
   // Only RecordMap calls the following methods.

@@ -216,8 +216,8 @@ export const isShort = ({ length }: Pick<Location, 'length'>): boolean =>
   length <= SHORT_VALUE_BYTES_MAX
 
 /** For a value that is not kept. A buffer of its own would cost more than a short read. */
-export const transientSpace = (at: Location): Uint8Array | undefined =>
-  isShort(at) ? transientSlab.allocate(at.length) : undefined
+export const transientSpace = (at: Location, slab = transientSlab): Uint8Array | undefined =>
+  isShort(at) ? slab.allocate(at.length) : undefined
 
 /**
  * Reads the value of the reference `row`. Throws DiskFault, or StateDamaged for the key's group.

@@ -1,5 +1,6 @@
 import { type Disk, DiskFault } from '../../../base/platform/disk.ts'
 import { type StateStore, VALUE_HEAD_BYTES } from '../../../base/platform/state-store.ts'
+import type { Slab } from '../../../base/protocol/encoding/slab.ts'
 import { hasWholeHeader } from '../../state/keys/keys.ts'
 import { StateDamaged } from '../../state/rows/damage.ts'
 import { hasValidHash } from '../../state/rows/record-hash.ts'
@@ -141,16 +142,21 @@ export class ValueReader {
   }
 
   /**
-   * The record, whose hash it has verified. A short one is a view of a shared block, so copy it to
-   * keep it. A long one is read only if the caller `needsValue`. Returns undefined after any
+   * The record, whose hash it has verified. A short one is a view of a block of `slab`, so copy it
+   * to keep it. A long one is read only if the caller `needsValue`. Returns undefined after any
    * problem, which the caller then meets again through the reference.
    */
-  atCachedLocation(key: Uint8Array, needsValue = true): Uint8Array | undefined {
+  atCachedLocation(key: Uint8Array, needsValue = true, slab?: Slab): Uint8Array | undefined {
     const { disk, locations } = this.#deps
     const at = locations.find(key)
     if (at === undefined || !(needsValue || isShort(at))) return undefined
     try {
-      const value = disk.read(valueFileName(at.file), at.offset, at.length, transientSpace(at))
+      const value = disk.read(
+        valueFileName(at.file),
+        at.offset,
+        at.length,
+        transientSpace(at, slab)
+      )
       return hasValidHash(subKeyOf(key), value) ? value : undefined
     } catch (error) {
       if (error instanceof DiskFault) return undefined

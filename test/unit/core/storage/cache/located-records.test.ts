@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { concatBytes, utf8 } from '../../../../../src/base/protocol/bytes.ts'
+import { Slab } from '../../../../../src/base/protocol/encoding/slab.ts'
 import { decodeRecord } from '../../../../../src/base/protocol/keys/record.ts'
 import { encodeRecord } from '../../../../../src/core/state/keys/keys.ts'
 import { sealedRow } from '../../../../../src/core/state/rows/record-hash.ts'
@@ -37,6 +38,23 @@ test('a popular record is cached after a few reads, and most others never', () =
     return isHit
   })
   expect(hits).toEqual([false, false, false, false, true, true])
+})
+
+test('a scan caches few records, and those outlast the reuse of its slab', () => {
+  const { harness, table } = loaded('scan')
+  const [slab, scanned] = [new Slab(), NUMBERS.slice(-62)]
+  const release = slab.borrow(() => {
+    for (const number of scanned)
+      expect(table.get(keyOf(number), 'whole', slab)).toEqual(recordOf(number))
+  })
+  expect(slab.allocatedBytes).toBe(scanned.length * RECORD_BYTES)
+  release()
+  for (const _ of scanned) slab.allocate(RECORD_BYTES).fill(0)
+  const cached = scanned.filter((number) =>
+    harness.cache.hasInMemory([{ group: 1, key: keyOf(number), part: 'whole' }])
+  )
+  expect(cached).toHaveLength(2)
+  for (const number of cached) expect(table.get(keyOf(number))).toEqual(recordOf(number))
 })
 
 test('overwriting a record that was read but not cached counts its value as garbage', () => {
