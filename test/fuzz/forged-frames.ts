@@ -209,6 +209,11 @@ const command = fc
         type: fc.constant('write-batch' as const),
         writes: fc.array(fc.option(fc.record({ group, operation }), { nil: undefined }))
       }),
+      fc.record({
+        type: fc.constant('clear' as const),
+        span: fc.record({ start: shortBytes, end: fc.option(shortBytes, { nil: undefined }) }),
+        keysMax: fc.integer({ min: 1, max: 3 })
+      }),
       fc.record({ type: fc.constant('claim' as const), idempotency }),
       fc.record({ type: fc.constant('once' as const), idempotency, operation }),
       fc.constant({ type: 'tick' as const }),

@@ -29,6 +29,8 @@ export const ROUND_MEMBERS_MAX = 256
 /** The writes of a `write-batch` command, and its size. Clients stay below LARGE_WRITE_BYTES. */
 export const BATCH_WRITES_MAX = 128
 export const BATCH_BYTES_MAX = 64 * 1024
+/** Keys per `clear` command. */
+export const CLEAR_KEYS_MAX = 1_024
 /** Transaction records per `forget` command. */
 export const FORGET_BATCH_MAX = 1_024
 export const CONTENT_ENCODING_LENGTH_MAX = 128

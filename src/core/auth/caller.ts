@@ -40,6 +40,7 @@ export interface Credentials {
   readonly expiresAt?: number
 }
 
+const MUST_NAME_KEYS = failure('forbidden', 'this caller must name each key that it deletes')
 export const NOT_FOR_VISITORS = failure(
   'forbidden',
   'a visitor token does not allow this request; use the token of a user'
@@ -169,6 +170,16 @@ export class Caller {
   allowsNow({ needs }: Action): boolean {
     const isBlocked = this.#context.audit?.refusesRequests === true
     return !isBlocked && this.check(needs) === undefined && this.waitMs === 0
+  }
+
+  /**
+   * Declines the step of a clear if each delete must be authorized, charged or audited by itself.
+   * That is not recorded as a refusal, because the client then names the keys.
+   */
+  declines(action: Action): Failure | undefined {
+    if (!action.isClearStep) return undefined
+    const isPlain = this.rate === undefined && !this.isAudited(action) && this.allowsNow(action)
+    return isPlain ? undefined : MUST_NAME_KEYS
   }
 
   /** Counts and audits a write that `allowsNow` has let pass, once it has been answered. */

@@ -37,6 +37,8 @@ export interface Action {
   readonly redisBody?: Uint8Array
   /** The writes of the call. Each needs the permissions of its own `writeAction`. */
   readonly batch?: WriteBatch
+  /** Whether it deletes keys that it does not name; see `Caller.declines`. */
+  readonly isClearStep?: true
 }
 
 export type SpanTarget = { readonly key: Uint8Array } | { readonly prefix: Uint8Array } | KeySpan

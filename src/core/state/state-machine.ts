@@ -1,6 +1,7 @@
 import { assert, panic } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
+import type { ClearStep } from '../../base/protocol/commands/clear.ts'
 import { type Command, decodeCommand } from '../../base/protocol/commands/command.ts'
 import type { BatchedResult, KeyResult, Result } from '../../base/protocol/commands/result.ts'
 import { type BatchedWrite, workOf } from '../../base/protocol/commands/write-batch.ts'
@@ -589,6 +590,8 @@ export class StateMachine {
         const apply = () => this.#idempotencyKeys.runOnce(operation.idempotency, context.time, run)
         return this.#writeUnlessBlocked(operation.operation.key, apply)
       }
+      case 'clear':
+        return this.#system ? NOT_A_PARTITION : this.#clear(operation)
       case 'flush-sections':
         this.#keys.recentWrites?.raiseFloor(this.stamps.applied)
         this.databases.flush(
@@ -618,6 +621,25 @@ export class StateMachine {
       default:
         return this.#system ? NOT_A_PARTITION : runBackup(this.#parts, operation, context)
     }
+  }
+
+  /** Ends before a key that a transaction holds, or waits if that is the first. */
+  #clear({ listed }: ClearStep): Result | Blocked {
+    const { transactions } = this
+    let deleted = 0
+    let next = listed?.next
+    for (const key of listed?.keys ?? []) {
+      const by = transactions.holdsAny ? transactions.blockerOf(key) : undefined
+      if (by !== undefined) {
+        if (key === listed?.keys[0]) return { by }
+        next = key
+        break
+      }
+      if (this.#keys.apply({ type: 'delete', key }, this.nextContext()).type === 'deleted')
+        deleted++
+    }
+    // The session keeps the result, which must not keep the whole entry in memory.
+    return { type: 'cleared', deleted, next: next && new Uint8Array(next) }
   }
 
   #writeUnlessBlocked(key: Uint8Array, run: () => Result): Result | Blocked {

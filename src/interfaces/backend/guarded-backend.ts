@@ -132,7 +132,7 @@ function runnerFor(caller: Caller) {
     start: (finish: (outcome: O) => void) => Cancel,
     done: (outcome: O | Failed) => void
   ): Cancel => {
-    let refusal = caller.authorize(action, trace)
+    let refusal = caller.declines(action) ?? caller.authorize(action, trace)
     if (refusal !== undefined) {
       done({ ok: false, failure: refusal })
       return () => {}

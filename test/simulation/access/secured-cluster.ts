@@ -36,12 +36,12 @@ export class SecuredCluster {
   readonly #sim: Simulator
   #admin: RequestRouter
 
-  constructor(seed: string, options: Partial<ClusterOptions> = {}) {
+  constructor(seed: string, options: Partial<ClusterOptions> = {}, auditsWrites = true) {
     this.#sim = new Simulator(seed)
     const shape = { nodes: 4, spares: 1, replicas: 3, partitions: 2, clients: 1, limits: {} }
     this.cluster = new SimulatedCluster(this.#sim, { ...shape, ...options })
     this.clientNetwork = new SimulatedNetwork(this.#sim)
-    for (const node of this.cluster.nodes) this.#equip(node)
+    for (const node of this.cluster.nodes) this.#equip(node, auditsWrites)
     this.cluster.boot()
     expect(this.cluster.runTo(20_000, () => this.cluster.isHealthy)).toBe(true)
     this.keyClient = (this.cluster.clients[0] as SimulatedClient).router
@@ -103,7 +103,7 @@ export class SecuredCluster {
     if (process !== undefined) this.clientNetwork.onKilled(process)
   }
 
-  #equip(node: SimulatedNode): void {
+  #equip(node: SimulatedNode, writes: boolean): void {
     const write = (bytes: Uint8Array): number => {
       if (this.isAuditDiskFull) throw Object.assign(new Error('full'), { code: 'ENOSPC' })
       const lines = Buffer.from(bytes).toString().trimEnd().split('\n')
@@ -115,7 +115,7 @@ export class SecuredCluster {
       // Web Crypto cannot run in simulated time. The process tests check signatures.
       verifyToken: () => Promise.resolve(true),
       adminToken: ['the-next-http-token', HTTP_TOKEN],
-      audit: { output, reads: false, writes: true, hashesKeys: false, isRequired: true },
+      audit: { output, reads: false, writes, hashesKeys: false, isRequired: true },
       clientAddress: {
         recoveryHash: sha256(tokenOf(node.name).secret),
         open: (done) => {

@@ -78,6 +78,7 @@ const ROWS_OF = {
   increment: ownKey,
   touch: ownKey,
   'write-batch': keysOfParts,
+  clear: ({ listed }, { state }) => records(state.group, listed?.keys ?? []),
   claim: idempotencyRows,
   once: ({ operation }, at) => [...ownKey(operation, at), ...idempotencyRows(operation, at)],
   tick: NO_ROWS,

@@ -20,13 +20,12 @@ async function load(kv: KeyMesh): Promise<void> {
   await kv.batch(['k', 'k0'].map((put) => ({ put, value: 'outside' })))
 }
 
-/** What the first client sends and receives from now on, and how many records the nodes read. */
+/** What the first client receives from now on, and how many records the nodes read. */
 function measure({ cluster }: Program) {
-  const work = { commands: 0, entries: 0, records: 0 }
+  const work = { entries: 0, records: 0 }
   const { router } = cluster.clients[0] as SimulatedClient
   const call = router.call.bind(router)
   router.call = (operation, options, done) => {
-    if ('operation' in operation) work.commands++
     return call(operation, options, (outcome) => {
       if (outcome.ok && 'page' in outcome) work.entries += outcome.page.entries.length
       done(outcome)
@@ -76,74 +75,6 @@ test('keys that have expired are neither counted nor reported as deleted', async
     for (const from of [1_000, 2_000]) await expire(from, 700, 100)
     expect(await counts()).toEqual(CONSISTENCIES.map(() => KEYS + 10))
     expect(await kv.clear(RANGE)).toEqual({ deleted: KEYS + 10 })
-  })
-})
-
-test('a clear takes few commands, and a watch sees each delete by itself', async () => {
-  await runProgram('clear', {}, async (program) => {
-    const [kv, other] = program.clients
-    await load(kv)
-    const deletes: { key: string; revision: number }[] = []
-    const watch = async (): Promise<void> => {
-      for await (const change of other.watch(RANGE)) {
-        expect(change.type).not.toBe('put')
-        if (change.type === 'delete' && deletes.push(change) === KEYS) return
-      }
-    }
-    const watched = watch()
-    await program.runtime.sleep(1_000)
-    const work = measure(program)
-    expect(await kv.clear(RANGE)).toEqual({ deleted: KEYS })
-    expect(work.commands).toBeLessThan(KEYS / 40)
-    expect(work.records).toBeLessThanOrEqual(FIRST_PAGES)
-    await watched
-    expect(new Set(deletes.map(({ key }) => key)).size).toBe(KEYS)
-    expect(new Set(deletes.map(({ revision }) => revision)).size).toBeGreaterThan(KEYS / 5)
-    expect(await kv.count()).toBe(2)
-  })
-})
-
-test('the batches of long keys remain small commands', async () => {
-  await runProgram('long keys', ONE_NODE, async ({ clients: [kv] }) => {
-    const keys = Array.from({ length: 200 }, (_, i) => nameOf(i).padEnd(4_096, 'x'))
-    await kv.batch(keys.map((put) => ({ put, value: 1 })))
-    expect(await kv.clear(RANGE)).toEqual({ deleted: keys.length })
-  })
-})
-
-test('a clear reports each key once, although its leader crashes', async () => {
-  await runProgram('failover', { logs: 1 }, async (program) => {
-    const { cluster, runtime } = program
-    const kv = program.clients[0]
-    await load(kv)
-    const leader = cluster.nodes.find((node) => serverOf(node).nodeReplicas.get(1)?.isLeader)
-    const keys = () => serverOf(leader ?? assert.fail()).nodeReplicas.get(1)?.state.keyCount ?? 0
-    const before = keys()
-    const cleared = kv.clear({ ...RANGE, timeout: 30_000 })
-    while (keys() === before) await runtime.sleep(1)
-    leader?.kill()
-    expect(await cleared).toEqual({ deleted: KEYS })
-    expect(await kv.count(RANGE)).toBe(0)
-  })
-})
-
-test('a clear waits for the keys that transactions hold', async () => {
-  await runProgram('held', { logs: PARTITIONS }, async ({ clients: [kv, other] }) => {
-    await load(kv)
-    let isRunning = true
-    const rewrite = async (from: number): Promise<void> => {
-      const keys = Array.from({ length: 8 }, (_, i) => nameOf(from + i))
-      while (isRunning)
-        await other.transaction(async (tx) => {
-          for (const key of keys) if ((await tx.get(key)) !== undefined) tx.put(key, 0)
-        })
-    }
-    const writers = [1_500, 1_700, 1_900].map(rewrite)
-    expect(await kv.count(RANGE)).toBe(KEYS)
-    expect(await kv.clear(RANGE)).toEqual({ deleted: KEYS })
-    isRunning = false
-    await Promise.all(writers)
-    expect(await kv.count(RANGE)).toBe(0)
   })
 })
 

@@ -219,6 +219,10 @@ const PATHS: Readonly<Record<string, (f: Fixture) => string>> = {
   increment: (f) => reactionOf(f.send({ type: 'increment', key: KEY, by: 1 })),
   'anchor of a batch': batchOf((f) => [KEY, keyIn(f.group + 1)]),
   'other write of a batch': batchOf((f) => [keyIn(f.group - 1), KEY]),
+  'step of a clear': (f) => {
+    const span = { start: KEY, end: keyAfter(KEY) }
+    return f.call({ kind: 'clear', group: f.group, operation: { type: 'clear', span, keysMax: 8 } })
+  },
   'single-partition commit': (f) => reactionOf(f.send({ type: 'transact', parts: [partOn(KEY)] })),
   'anchor within a log': (f) => commitInLog(f, [KEY, keyIn(f.group + 1)]),
   'participant within a log': (f) => commitInLog(f, [keyIn(f.group - 1), KEY]),
@@ -245,6 +249,7 @@ put                       waits   runs    waits      waits    waits     waits   
 increment                 waits   runs    waits      waits    waits     waits   refused
 anchor of a batch         split   runs    split      skips    skips     skips   skips
 other write of a batch    skips   runs    skips      skips    skips     skips   skips
+step of a clear           waits   waits   waits      waits    waits     waits   refused
 single-partition commit   waits   runs    waits      waits    waits     waits   runs
 anchor within a log       waits   runs    waits      waits    waits     waits   runs
 participant within a log  waits   runs    two-phase  waits    waits     waits   runs

@@ -5,6 +5,7 @@ import type { WorkCheck } from '../../../src/base/protocol/commit/transaction.ts
 import { type GroupId, groupOfPartition } from '../../../src/base/protocol/ids.ts'
 import type { DataOperation } from '../../../src/base/protocol/keys/operation.ts'
 import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
+import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import type { CallOf, CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { isSavedRow } from '../../../src/core/state/backup/rows.ts'
 import { isPageRow } from '../../../src/core/state/redis/pages.ts'
@@ -155,6 +156,7 @@ export const CASES: {
       after: { a: 'new', b: undefined }
     }
   ],
+  clear: [{ isBlind: true, act: (run) => run.clear('a'), after: { a: undefined } }],
   claim: NO_VALUES,
   once: [
     {
@@ -411,6 +413,11 @@ class LossRun {
     const outcome = this.#call({ kind: 'write-batch', group: groupOf('a'), operation })
     if (!outcome.ok || outcome.kind !== 'write-batch') return false
     return writes.every((_, i) => (outcome.outcomes[i]?.result.type ?? 'refused') !== 'refused')
+  }
+
+  clear(prefix: string): boolean {
+    const operation = { type: 'clear', span: spanOfPrefix(utf8(prefix)), keysMax: 8 } as const
+    return this.#call({ kind: 'clear', group: groupOf(prefix), operation }).ok
   }
 
   idempotency() {

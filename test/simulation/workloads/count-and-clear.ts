@@ -134,12 +134,20 @@ export class CountAndClearWorkload implements Workload {
     return { groups: this.#groups, span: spanOfPrefix(utf8(prefix)) }
   }
 
-  /** Only the later pages of a scan have hints, so this makes all pages short. */
+  /** Only long ranges get hints and the steps of a clear, so this makes all pages short. */
   #context(): CallContext {
     const { process, random } = this.#workers
     const context = contextOf(this.#workers.randomCaller(), process, random)
     const call: CallContext['call'] = (operation, options, done) => {
       const any: CallOperation = operation
+      if (any.kind === 'clear') {
+        const step = { ...any.operation, keysMax: 1 + random.below(8) }
+        return context.call(
+          { ...any, operation: step },
+          options,
+          done as (outcome: CallOutcome) => void
+        )
+      }
       if (any.kind !== 'scan') return context.call(operation, options, done)
       const scan = { ...any.scan, entriesMax: 1 + random.below(any.scan.areKeysEnough ? 8 : 1) }
       return context.call({ ...operation, scan }, options, done)

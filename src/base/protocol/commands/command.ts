@@ -11,6 +11,7 @@ import { type Union, union, variant } from '../encoding/union.ts'
 import { readSession, SESSION_BYTES, type SessionId, writeSession } from '../ids.ts'
 import { DATA_CODECS, type DataOperation } from '../keys/operation.ts'
 import { BATCH_BYTES_MAX, BATCH_WRITES_MAX, COMMAND_BYTES_MAX } from '../limits.ts'
+import { CLEAR_CODECS, type ClearStep } from './clear.ts'
 import { IDEMPOTENT_REQUEST, type IdempotentRequest } from './idempotency.ts'
 import { INTERNAL_CODECS, type InternalOperation } from './internal-operations.ts'
 import { LOCK_CODECS, type LockOperation } from './lock.ts'
@@ -40,6 +41,7 @@ export interface Command {
 export type Operation =
   | DataOperation
   | WriteBatch
+  | ClearStep
   | CloseSession
   | TransactionOperation
   | RetiredStep
@@ -55,6 +57,7 @@ export type DecisionType = 'commit' | 'abort' | 'resolve' | 'resolve-round' | 'f
 
 const CODECS = {
   ...DATA_CODECS,
+  ...CLEAR_CODECS,
   ...LOCK_CODECS,
   ...INTERNAL_CODECS,
   'write-batch': WRITE_BATCH_CODEC,

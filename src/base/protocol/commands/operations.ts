@@ -3,6 +3,7 @@ import type { Work } from '../commit/transaction.ts'
 import type { GroupId } from '../ids.ts'
 import { type DataOperation, isDataOperation, WRITES } from '../keys/operation.ts'
 import { REQUESTS, type Request, type Sender } from '../links/request.ts'
+import type { ClearStep } from './clear.ts'
 import { type Operation, operationTypeOf } from './command.ts'
 import type { LockName } from './lock.ts'
 import { type WriteBatch, workOf } from './write-batch.ts'
@@ -50,6 +51,8 @@ const partsOfBatch = ({ writes }: WriteBatch): readonly LocatedWork[] =>
   writes.filter((write) => write !== undefined).map(workOf)
 const hasOnlyDeletes = ({ writes }: WriteBatch): boolean =>
   writes.every((write) => write === undefined || write.operation.type === 'delete')
+const workOfClear = ({ listed }: ClearStep): readonly Work[] =>
+  listed ? [{ checks: NONE, writes: listed.keys.map((key) => ({ type: 'delete', key })) }] : NONE
 
 const INTERNAL = {
   sender: 'node',
@@ -78,6 +81,7 @@ export const OPERATIONS = {
     space: (batch) => (hasOnlyDeletes(batch) ? 'frees' : spaceOfWork(partsOfBatch(batch))),
     parts: partsOfBatch
   },
+  clear: { ...CLIENT, space: 'frees', traffic: 'writes', parts: workOfClear },
   // A client that chose the idempotency key could read another user's stored response.
   claim: {
     ...INTERNAL,

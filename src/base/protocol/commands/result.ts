@@ -22,6 +22,7 @@ import {
   TRANSACTION_BYTES_MAX,
   TRANSACTION_GROUPS_MAX
 } from '../limits.ts'
+import { CLEARED } from './clear.ts'
 import { LOCK_RESULTS } from './lock.ts'
 import type { Codec } from './operation-codec.ts'
 
@@ -304,12 +305,14 @@ export const RESULT = union(
     ...LOCK_RESULTS,
     /** One element for each write of a batch. It is undefined if the write was skipped. */
     batched: variant(27, { results: list(BATCH_WRITES_MAX, BATCHED_RESULT) }),
+    cleared: CLEARED,
     /** The encoded replies to the Redis commands of an `evaluate` command. */
     evaluated: variant(40, { replies: bytes() })
   },
   unknownResult
 )
 
+export type ClearResult = Extract<Result, { type: 'cleared' }>
 export type NotRunResult = Extract<Result, { type: 'not-run' }>
 export type StoredTransactionResult = Extract<Result, { type: 'known' }>
 

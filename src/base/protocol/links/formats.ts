@@ -1,4 +1,5 @@
 import { COPY_TARGETS_SINCE } from '../backup/copy-target.ts'
+import { CLEAR_SINCE } from '../commands/clear.ts'
 import {
   type Command,
   decodeCommand,
@@ -24,6 +25,7 @@ import type { Request, RequestKind } from './request.ts'
 
 const NEW_FRAMES: { readonly [kind: number]: number } = {}
 const NEW_OPERATIONS: { readonly [Type in Operation['type']]?: number } = {
+  clear: CLEAR_SINCE,
   'copy-target': COPY_TARGETS_SINCE,
   'write-batch': WRITE_BATCHES_SINCE
 }

@@ -15,6 +15,7 @@ import { type CallRule, NEVER } from './call.ts'
 import { COMMAND, field, raw, read } from './call-rules.ts'
 import { INTERNAL_CALLS } from './internal-calls.ts'
 import {
+  readCleared,
   readGet,
   readLock,
   readLogReply,
@@ -55,6 +56,7 @@ export const CALLS: { readonly [Kind in CallKind]: CallRule<Kind> } = {
   },
   mutate: { ...COMMAND, decode: readMutation },
   'write-batch': { ...COMMAND, decode: readWriteBatch },
+  clear: { ...COMMAND, decode: field('result', readCleared) },
   transact: { ...COMMAND, target: () => SYSTEM_GROUP, decode: readTransaction },
   'mutate-lock': { ...COMMAND, decode: readLock },
   'lock-view': {

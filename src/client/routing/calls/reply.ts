@@ -6,6 +6,7 @@ import {
   type Lost
 } from '../../../base/protocol/commands/lock.ts'
 import {
+  type ClearResult,
   type KeyResult,
   RESULT,
   type Result,
@@ -47,6 +48,12 @@ export function readWriteBatch({ reply, route, call }: Answer<'write-batch'>) {
     return write && own && ({ ok: true, kind: 'mutate', group: write.group, ...own } as const)
   })
   return { ok: true, kind: 'write-batch', group: route.group, applied, outcomes } as const
+}
+
+export function readCleared(body: Uint8Array): ClearResult {
+  const result = decodeResult(body)
+  if (result.type === 'cleared') return result
+  throw new Malformed(`unexpected result of a clear: ${result.type}`)
 }
 
 export function readClaim({ reply, route, partitions }: Answer): CallOutcome<'claim'> {

@@ -15,6 +15,7 @@ export function writtenKeysOf(operation: Operation): Keyed | undefined {
     case 'touch':
     case 'once':
     case 'write-batch':
+    case 'clear':
     case 'transact':
     case 'prepare-round':
     case 'decide-round':

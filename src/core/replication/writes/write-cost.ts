@@ -63,6 +63,13 @@ export function recordedBytes(
 const copiesOf = ({ state: { history, backups } }: WrittenPartition, rowKey: Uint8Array): number =>
   Number(history.isRecording) + backups.saversOf(rowKey)
 
+/** What the history and the backups copy when a key is deleted. */
+export function copiedBytes(replica: WrittenPartition, key: Uint8Array): number {
+  const { history, backups } = replica.state
+  if (!history.isRecording && !backups.savesRows) return 0
+  return copiesOf(replica, dataLookup(key)) * storedBytes(replica, key)
+}
+
 /** Whether a removal may take more space than it frees. One copy only replaces the deleted row. */
 export function copiesTwice(
   replica: WrittenPartition,

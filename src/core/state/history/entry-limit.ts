@@ -18,6 +18,7 @@ export function isPostponable(operation: Operation): boolean {
   return (
     isDataOperation(operation) ||
     type === 'once' ||
+    type === 'clear' ||
     type === 'transact' ||
     type === 'sweep' ||
     type === 'rewind-backup'

@@ -19,7 +19,6 @@ import { deleteRange } from '../../../client/operations/scans/delete-range.ts'
 import { PAGES_IN_FLIGHT_MAX, type ScanContext } from '../../../client/operations/scans/scan.ts'
 import { type MergedPage, scanPage } from '../../../client/operations/scans/scan-page.ts'
 import { PositionReader } from '../../../client/operations/watches/watch-positions.ts'
-import { groupOf } from '../../../client/routing/calls/transaction-plan.ts'
 import type { CallOutcome, MayHold, RequestOptions } from '../../../client/routing/calls/types.ts'
 import { type GroupsQuery, pagesOfGroups } from '../../../client/routing/merged-scans.ts'
 import { deleteRangeAction } from '../../../core/auth/rules.ts'
@@ -173,7 +172,7 @@ function* deleteOnce(
 ): Coroutine<ChangeOutcome> {
   const context = contextOf(backend)
   const deadline = realClock.monotonic() + options.timeoutMs
-  let keeps: ((entry: ScanEntry) => boolean) | undefined
+  let counters: ReadonlyMap<GroupId, number> | undefined
   if (idempotency !== undefined) {
     const run: Change['run'] = (done) => {
       spawn(new PositionReader(context).read({ ...range, ...options }), (read) =>
@@ -187,12 +186,10 @@ function* deleteOnce(
       options
     )
     if (!first.ok) return first
-    const counters = new Map(first.body as [GroupId, number][])
-    const partitions = backend.map()?.settings.partitions ?? 1
-    keeps = ({ key, revision }) => revision > (counters.get(groupOf(key, partitions)) ?? 0)
+    counters = new Map(first.body as [GroupId, number][])
   }
   return yield* suspend<ChangeOutcome>((done) =>
-    deleteRange(context, range, { ...options, deadline, keeps }, (outcome) =>
+    deleteRange(context, range, { ...options, deadline, counters }, (outcome) =>
       done(outcome.ok ? { ...outcome, body: { deleted: outcome.deleted } } : outcome)
     )
   )

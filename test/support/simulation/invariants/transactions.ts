@@ -1,5 +1,6 @@
 import type { BackupOperation, Restore } from '../../../../src/base/protocol/backup/operation.ts'
 import { isSealBarrier } from '../../../../src/base/protocol/backup/seal.ts'
+import { compareBytes } from '../../../../src/base/protocol/bytes.ts'
 import {
   type Command,
   decodeCommand,
@@ -142,6 +143,7 @@ export class TransactionInvariants {
    * replica's results may be wrong.
    */
   #isDisabled = false
+  readonly #clearSteps = new Set<string>()
   readonly #lockingSince = new Map<number, number>()
 
   /** Checks an entry's commands. `isIntact` is false if the replica was corrupted on purpose. */
@@ -251,6 +253,8 @@ export class TransactionInvariants {
         return this.#onWrite(step, operation.operation)
       case 'write-batch':
         return this.#onWriteBatch(step, operation)
+      case 'clear':
+        return this.#onClear(step, operation)
       case 'store-batch':
         return this.#onBatch(step, operation)
       case 'store-chunks':
@@ -319,6 +323,20 @@ export class TransactionInvariants {
       this.#onWrite({ ...step, ...share, parts, result: batched.result }, write.operation)
       this.#expire(parts)
     }
+  }
+
+  /** A step deletes and counts its listed keys up to `next`, unless it is a duplicate. */
+  #onClear({ parts, command, result }: ExecutedCommand, { listed }: Of<'clear'>): void {
+    const name = transactionName(command)
+    if (result.type !== 'cleared' || this.#clearSteps.has(name)) return
+    this.#clearSteps.add(name)
+    const { next, deleted } = result
+    const reached = listed?.keys.filter((key) => !next || compareBytes(key, next) < 0) ?? []
+    const keys = reached.map(keyNameOf).filter((key) => this.keys.revisionOf(key) > 0)
+    if (deleted !== keys.length)
+      throw new Violation(`group ${parts.group}: ${name} counts ${deleted} of ${keys.length} keys`)
+    this.#checkFree(parts, name, { checks: [], changes: [], written: new Set(keys) })
+    for (const key of keys) this.keys.remove(key)
   }
 
   /** A batch of Redis commands must satisfy the rules of a transaction in one group. */
