@@ -39,6 +39,7 @@ const BENCHMARKS: Readonly<Record<string, Benchmark>> = {
   overload: { about: 'how much gets through at 2 to 10 times the load that a cluster can serve' },
   links: { about: 'long and thin links between the nodes, against etcd' },
   redis: { about: 'the Redis interface against Redis and the client' },
+  survey: { about: 'CPU time of each call and command, on a small store and on a large one' },
   tables: { about: 'the calls of tables' },
   backup: { about: 'backup, verify and restore' },
   standby: { about: 'the lag of a standby and of an archive, catching up, promote and switch' },

@@ -1,4 +1,4 @@
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { platform } from 'node:process'
 
 /** /proc reports CPU time in units of 10 ms, regardless of the kernel's tick rate. */
@@ -10,6 +10,19 @@ export function cpuMicros(pid: number): number | undefined {
   if (platform !== 'linux') return undefined
   const fields = statFields(pid)
   return (Number(fields[11]) + Number(fields[12])) * MICROS_PER_TICK
+}
+
+/** Like `cpuMicros`, but not rounded to 10 ms, and without threads that have ended. Needs Linux. */
+export function exactCpuMicros(pid: number): number {
+  const nanosOf = (thread: string): number =>
+    Number.parseInt(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8'), 10)
+  return readdirSync(`/proc/${pid}/task`).reduce((sum, thread) => sum + nanosOf(thread), 0) / 1_000
+}
+
+/** The CPU time of the children of this process that have exited. Needs Linux. */
+export function childrenMicros(): number {
+  const fields = statFields('self')
+  return (Number(fields[13]) + Number(fields[14])) * MICROS_PER_TICK
 }
 
 /** The CPU time of a process's main thread. Needs Linux. */

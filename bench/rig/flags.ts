@@ -8,10 +8,18 @@ export interface NumberFlag {
   readonly min?: number
 }
 
-export type NumberFlags<Name extends string> = Readonly<Record<Name, number>> & {
-  /** The parent of the data directories. */
-  readonly dir: string | undefined
-}
+/** An optional flag that takes any text. */
+type TextFlag = readonly [value: string, about: string]
+
+/** `dir` is the parent of the data directories. */
+export type NumberFlags<Name extends string, Text extends string = never> = Readonly<
+  Record<Name, number> & Record<Text | 'dir', string | undefined>
+>
+
+const DIR_FLAG: TextFlag = [
+  'DIR',
+  'parent of the data directories (default: the temporary directory)'
+]
 
 export const NODES_FLAG: NumberFlag = { default: 3, about: 'nodes, all on this machine' }
 export const PARTITIONS_FLAG: NumberFlag = { default: 64, about: 'partitions' }
@@ -21,27 +29,29 @@ export function secondsFlag(seconds: number): NumberFlag {
 }
 
 /**
- * Reads `flags` and `--dir` from the command line of the benchmark `name`. Ends the process after
- * printing the help, or with code 2 if a flag is invalid.
+ * Reads `flags`, `textFlags` and `--dir` from the command line of the benchmark `name`. Ends the
+ * process after printing the help, or with code 2 if a flag is invalid.
  */
-export function readNumberFlags<Name extends string>(
+export function readNumberFlags<Name extends string, Text extends string = never>(
   name: string,
-  flags: Readonly<Record<Name, NumberFlag>>
-): NumberFlags<Name> {
+  flags: Readonly<Record<Name, NumberFlag>>,
+  textFlags?: Readonly<Record<Text, TextFlag>>
+): NumberFlags<Name, Text> {
+  const textEntries = Object.entries<TextFlag>({ ...textFlags, dir: DIR_FLAG })
   const entries = Object.entries<NumberFlag>(flags)
   const line = (usage: string, about: string): string => `  --${usage.padEnd(22)} ${about}`
   const help = [
     `npm run bench -- ${name} [options]`,
     ...entries.map(([flag, { default: value, about }]) => line(`${flag} ${value}`, about)),
-    line('dir DIR', 'parent of the data directories (default: the temporary directory)')
+    ...textEntries.map(([flag, [value, about]]) => line(`${flag} ${value}`, about))
   ].join('\n')
   const parse = (args: readonly string[]) => {
     if (args.includes('--help')) return undefined
-    const names = [...Object.keys(flags), 'dir']
+    const names = [...entries, ...textEntries].map(([flag]) => flag)
     const types = Object.fromEntries(names.map((flag) => [flag, { type: 'string' } as const]))
     const texts = parseFlags(args, types, help)
     const numbers = entries.map(([flag, type]) => [flag, parseNumber(flag, type, texts[flag])])
-    return { ...Object.fromEntries(numbers), dir: texts.dir } as NumberFlags<Name>
+    return { ...texts, ...Object.fromEntries(numbers) } as NumberFlags<Name, Text>
   }
   return parseCommandLine(parse, help) ?? process.exit(0)
 }

@@ -15,6 +15,7 @@ import { isTransaction } from '../../../bench/load/job.ts'
 import type { Results } from '../../../bench/load/results.ts'
 import { etcd } from '../../../bench/peers/etcd.ts'
 import { ratiosTable } from '../../../bench/peers/tables.ts'
+import { ROWS } from '../../../bench/survey/rows.ts'
 import type { Sample as YcsbSample } from '../../../bench/ycsb/measure.ts'
 import { Sandbox } from '../../../cluster/sandbox.ts'
 
@@ -30,6 +31,7 @@ const LOAD_TEST = fileURLToPath(new URL('../../../bench/load-test/run.ts', impor
 const OVERLOAD = fileURLToPath(new URL('../../../bench/overload/run.ts', import.meta.url))
 const PEERS = fileURLToPath(new URL('../../../bench/peers/run.ts', import.meta.url))
 const STANDBY = fileURLToPath(new URL('../../../bench/standby/run.ts', import.meta.url))
+const SURVEY = fileURLToPath(new URL('../../../bench/survey/run.ts', import.meta.url))
 const YCSB = fileURLToPath(new URL('../../../bench/ycsb/run.ts', import.meta.url))
 
 interface Run {
@@ -235,6 +237,13 @@ test('the overload benchmark measures each load', async () => {
   expect(code, output()).toBe(0)
   expect(output().match(/^\| (put|callback|http) \|/gm)).toHaveLength(2 + 7)
 })
+
+test('the survey measures all its rows', async () => {
+  const { child, output } = start(SURVEY, '--small-keys 0 --keys 100 --calls 1'.split(' '))
+  const [code] = await once(child, 'close')
+  expect(code, output()).toBe(0)
+  expect(output().match(/^\| (client|http|keymesh) .* \| \d/gm)).toHaveLength(1 + ROWS.length)
+}, 240_000)
 
 test('the history benchmark measures each of its parts', async () => {
   const load = '--nodes 3 --warm-puts 60 --rounds 1 --seconds 0.5 --keys 50 --in-flight 4'
