@@ -1,40 +1,65 @@
-import { errorMessage } from '../../base/platform/errors.ts'
-import { findJsonError } from '../../base/protocol/encoding/json-syntax.ts'
+import { errorMessage, isError } from '../../base/platform/errors.ts'
+import { LEVELS_MAX } from '../../base/protocol/encoding/json-syntax.ts'
 import { type Format, type Input, invalidLine, LINE_LENGTH_MAX, type Line } from './format.ts'
 import { type Fields, quote, type Row, refuse } from './record.ts'
 
 /** Writes one object per line. Also reads indented objects, and an array of objects. */
 export const JSON_LINES: Format = { header: '', write: writeLine, read: readObjects }
 
-/** Matches the start of any JSON value but a string. Most text is no JSON, and parsing is slow. */
-export const MAY_BE_JSON = /^\s*([-\d[{]|true|false|null)/
+/** Matches any JSON value but a string. Most text is no JSON, and a syntax error is slow. */
+export const MAY_BE_JSON = /^\s*([[{]|(-?\d+(\.\d+)?([eE][+-]?\d+)?|true|false|null)\s*$)/
+/** Captures each number of a JSON text, and whatever looks like one within a string. */
+const NUMBERS = /(?:^|[:,[])\s*(-?\d[\d.eE+-]*)(?=\s*(?:[,\]}]|$))/g
 const COMMENT = /^(#|\/\/)/
 
 /** The first line that is neither empty nor a comment. */
 export const firstLineOf = (text: string): string =>
   /^[ \t]*(?!#|\/\/)(\S.*)/m.exec(text)?.[1]?.trim() ?? ''
 
-/** Like `JSON.parse`, but returns numbers as `JSON.rawJSON` objects, so that no digits are lost. */
+/**
+ * Like `JSON.parse`, but loses no digits: if it would change one number, all are returned as
+ * `JSON.rawJSON` objects. That takes five times as long.
+ */
 export function parseExactly(text: string): unknown {
+  const parsed: unknown = JSON.parse(text)
+  const isExact = text.matchAll(NUMBERS).every(([, digits]) => `${Number(digits)}` === digits)
+  if (isExact && isShallow(parsed)) return parsed
   const { rawJSON } = JSON as JSON & { rawJSON(source: string): unknown }
   return JSON.parse(text, (_, value, context?: { readonly source: string }) =>
     typeof value === 'number' && context !== undefined ? rawJSON(context.source) : value
   )
 }
 
+/** `JSON.parse` accepts any depth, but a reviver and `JSON.stringify` can overflow the stack. */
+function isShallow(value: unknown, levels = LEVELS_MAX): boolean {
+  if (typeof value !== 'object' || value === null) return true
+  return levels > 0 && Object.values(value).every((member) => isShallow(member, levels - 1))
+}
+
 function writeLine(fields: Fields): string {
-  const value = fields.value && isEmbedded(fields.value) && { value: parseExactly(fields.value) }
-  return `${JSON.stringify({ ...fields, ...value, append: fields.append && true })}\n`
+  const members = Object.entries(fields).flatMap(([name, text]) => {
+    if (text === undefined) return []
+    const isJson = name === 'append' || (name === 'value' && isEmbedded(text))
+    return `"${name}":${isJson ? text : JSON.stringify(text)}`
+  })
+  return `{${members.join()}}\n`
 }
 
 /**
  * Whether an export writes the stored `text` as a JSON value instead of a string. It does if that
  * is no string itself, and an import would restore the same bytes.
  */
-export const isEmbedded = (text: string): boolean =>
-  MAY_BE_JSON.test(text) &&
-  findJsonError(text) === undefined &&
-  JSON.stringify(parseExactly(text)) === text
+export function isEmbedded(text: string): boolean {
+  if (!MAY_BE_JSON.test(text)) return false
+  try {
+    const parsed: unknown = JSON.parse(text)
+    if (!isShallow(parsed)) return false
+    return JSON.stringify(parsed) === text || JSON.stringify(parseExactly(text)) === text
+  } catch (error) {
+    if (isError(error) && error.name === 'SyntaxError') return false
+    throw error
+  }
+}
 
 async function* readObjects({ chunks }: Input): AsyncIterable<Line> {
   const splitter = new ObjectSplitter()

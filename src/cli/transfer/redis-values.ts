@@ -63,7 +63,7 @@ function mismatch(expected: string, json: unknown): never {
 const itemsOf = (json: unknown): readonly unknown[] =>
   Array.isArray(json) ? json : mismatch('an array', json)
 
-/** Also refuses numbers: `parseExactly` returns them as objects, but without a prototype. */
+/** Also refuses a raw number of `parseExactly`, which is an object without a prototype. */
 const objectOf = (json: unknown): Row =>
   json instanceof Object ? (json as Row) : mismatch('an object', json)
 
@@ -76,6 +76,7 @@ function pairsIn(json: unknown): readonly ByteString[][] {
 
 function textOf(json: unknown): ByteString {
   if (typeof json === 'string' && json.isWellFormed()) return toByteString(utf8(json))
+  if (typeof json === 'number') return String(json)
   const { rawJSON: digits, base64 } = (json ?? {}) as Row
   if (typeof digits === 'string') return digits
   const bytes = Buffer.from(typeof base64 === 'string' ? base64 : '', 'base64')

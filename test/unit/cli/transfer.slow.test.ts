@@ -7,7 +7,7 @@ import { afterAll, expect, test } from 'vitest'
 import type { Invocation } from '../../../src/cli/result.ts'
 import { CSV } from '../../../src/cli/transfer/csv.ts'
 import { importFile } from '../../../src/cli/transfer/import.ts'
-import { isEmbedded, JSON_LINES } from '../../../src/cli/transfer/json.ts'
+import { isEmbedded, JSON_LINES, parseExactly } from '../../../src/cli/transfer/json.ts'
 import { fieldsOf, InvalidRecord, recordOf } from '../../../src/cli/transfer/record.ts'
 import { redisWritesOf } from '../../../src/cli/transfer/redis-values.ts'
 import { type ReadOptions, Source } from '../../../src/cli/transfer/source.ts'
@@ -223,6 +223,47 @@ test('whole rows keep all digits and leading zeros', async () => {
     `${id}={"id":${id},"n":1.10}`
   ])
   expect(await read('id,zip\n7,01234', { keyField: 'ID' })).toEqual(['7={"id":"7","zip":"01234"}'])
+})
+
+test('a number keeps its spelling wherever it stands', () => {
+  const numbers =
+    '0 -0 7 1.5 1.50 1.0 1e3 1E+21 1e400 0.0000001 9007199254740993 0.30000000000000004'
+  for (const number of numbers.split(' ')) {
+    for (const place of [
+      'N',
+      ' N\n',
+      '[N]',
+      '["a:1",\tN ,2]',
+      '{"a":N}',
+      '{"\\"" : N\r\n,"b":1}'
+    ]) {
+      const text = place.replace('N', number)
+      expect(JSON.stringify(parseExactly(text))).toBe(text.replace(/\s/g, ''))
+    }
+  }
+})
+
+test('a value is embedded only if it is JSON that reads back unchanged', () => {
+  const nested = (levels: number): string => '['.repeat(levels) + ']'.repeat(levels)
+  const embedded = ['-1.50', '1E3', 'null', '{"a":[1.0,"é"]}', nested(500)]
+  const quoted = ['007', '2026-01-31', '"a"', '{"a": 1}', '{"a":1,"a":1}', '{a}', nested(501)]
+  expect([...embedded, ...quoted].filter(isEmbedded)).toEqual(embedded)
+})
+
+test('an object that is nested too deeply is refused with its line', async () => {
+  const value = '['.repeat(100_000) + ']'.repeat(100_000)
+  expect(await read(`\n{"key":"a","value":${value}}`)).toEqual([
+    expect.stringMatching(/^2: invalid JSON/)
+  ])
+})
+
+test('a brace at the start of a line begins a value only where one is expected', async () => {
+  const content = '{"key":"a}\\"{","value":[\n{"b":\n{}},\n{}]}\n{"key":"c" \n{"key":"d","value":2}'
+  expect(await read(content)).toEqual([
+    'a}"{=[{"b":{}},{}]',
+    expect.stringMatching(/^5: invalid JSON/),
+    'd=2'
+  ])
 })
 
 test.each([

@@ -2,7 +2,7 @@
 // name of the input ("FILE is not JSON"). This is slower than JSON.parse.
 
 /** The nesting limit, far above the depth of any valid request or file. */
-const LEVELS_MAX = 500
+export const LEVELS_MAX = 500
 
 const PLAIN = /[ \t\r\n]+|[{}[\],:]|-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null/y
 const ESCAPE = /\\(?:["\\/bfnrt]|u[\dA-Fa-f]{4})/y
