@@ -1,7 +1,9 @@
-import { concatBytes, equalBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { WaitGroup } from '../../base/platform/wait-group.ts'
+import { startsWith, utf8 } from '../../base/protocol/bytes.ts'
 import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
 import { loadHash } from '../../base/protocol/keys/partitioning.ts'
 import { createCallContext } from '../../client/operations/call-context.ts'
+import { WriteOrder } from '../../client/operations/order/write-order.ts'
 import { toByteString } from '../../client/redis/byte-string.ts'
 import { redisKeyOf } from '../../client/redis/key-layout.ts'
 import { RemoteRedis } from '../../client/redis/remote-call.ts'
@@ -21,8 +23,8 @@ import { isEmbedded } from './json.ts'
 import { MisreadText } from './misread-text.ts'
 import {
   checkSize,
+  fieldNamed,
   InvalidRecord,
-  isKnownField,
   type KeyRecord,
   quote,
   type Row,
@@ -98,7 +100,11 @@ async function write(
   const display = { label: 'checking stores', isQuiet: isQuiet || !stores.mayExist }
   await withProgress(display, (progress) => stores.check(cluster, files, reader.records(progress)))
   for (const warning of await reader.placements.apply(router, timeoutMs)) printMessage(warning)
-  const writer = { context, remote: new RemoteRedis(router), timeoutMs }
+  const writer = {
+    writes: new WriteOrder(context, new WaitGroup()),
+    remote: new RemoteRedis(router),
+    timeoutMs
+  }
   return await withProgress({ label: 'importing', isQuiet }, async (progress) => {
     await writeAll(stores.without(reader.records(progress)), writer)
     return await stores.write()
@@ -251,16 +257,16 @@ class RecordReader {
 
   #findIgnored(row: Row): void {
     for (const [name, cell] of Object.entries(row)) {
-      if (isKnownField(name) || cell === '' || cell === null) continue
+      if (fieldNamed(name) !== undefined || cell === '' || cell === null) continue
       if (this.#ignoredFields.size < PROBLEMS_SHOWN_MAX) this.#ignoredFields.add(name)
     }
   }
 
   #select(record: KeyRecord, { number: line, isJson }: Line): SelectedRecord | undefined {
     const { key, expiresAt = Number.POSITIVE_INFINITY } = record
-    const { length } = this.#prefix
-    if (!equalBytes(key.subarray(0, length), this.#prefix)) return undefined
-    const moved = { ...record, line, key: concatBytes([this.#toPrefix, key.subarray(length)]) }
+    if (!startsWith(key, this.#prefix)) return undefined
+    const rest = key.subarray(this.#prefix.length)
+    const moved = { ...record, line, key: Buffer.concat([this.#toPrefix, rest]) }
     if (!record.appends) this.lines++
     if (expiresAt <= Date.now()) {
       if (!record.appends) this.expired++

@@ -1,5 +1,5 @@
 import { parseDuration } from '../../base/platform/units.ts'
-import { utf8, utf8Text } from '../../base/protocol/bytes.ts'
+import { utf8Text } from '../../base/protocol/bytes.ts'
 import { type Corrected, dateOf } from '../../base/protocol/history/dates.ts'
 import { CONTENT_ENCODING_PATTERN } from '../../base/protocol/keys/attributes.ts'
 import { KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX } from '../../base/protocol/limits.ts'
@@ -21,6 +21,8 @@ const FIELDS = [...EXPORTED_FIELDS, 'ttl'] as const
 /** `Expires At` and `expires_at` both mean `expiresAt`. */
 const normalize = (name: string): string => name.toLowerCase().replace(/[\s_-]/g, '')
 const FIELDS_BY_NAME = new Map(FIELDS.map((name) => [normalize(name), name]))
+export const fieldNamed = (given: string) =>
+  FIELDS.find((name) => name === given) ?? FIELDS_BY_NAME.get(normalize(given))
 /**
  * Unknown fields that match this pattern are rejected. Ignoring them could store a wrong value or
  * lose an expiry.
@@ -32,6 +34,7 @@ export type Fields = { [Name in (typeof FIELDS)[number]]?: string | undefined }
 /** A parsed JSON object or CSV row, before its field names are checked. */
 export type Row = Readonly<Record<string, unknown>>
 
+/** Its bytes may be views of a shared pool, so copy those that are kept for long. */
 export interface KeyRecord {
   readonly key: Uint8Array
   readonly value: Uint8Array
@@ -109,7 +112,7 @@ export function recordOf(row: Row, keyField: string | undefined, now: number): K
 
 const hasTextValue = (row: Row): boolean =>
   Object.entries(row).some(
-    ([name, cell]) => typeof cell === 'string' && normalize(name) === 'value'
+    ([name, cell]) => typeof cell === 'string' && fieldNamed(name) === 'value'
   )
 
 export function checkSize(name: 'key' | 'value', bytes: Uint8Array): Uint8Array {
@@ -133,12 +136,10 @@ export function isKeyField(name: string, keyField: string | undefined): boolean 
   )
 }
 
-export const isKnownField = (name: string): boolean => FIELDS_BY_NAME.has(normalize(name))
-
 function knownFields(row: Row): Fields {
   const fields: Fields = {}
   for (const [given, value] of Object.entries(row)) {
-    const name = FIELDS_BY_NAME.get(normalize(given))
+    const name = fieldNamed(given)
     if (name === undefined) {
       if (!MISNAMED.test(given)) continue
       refuse(`the field ${quote(given)} is unknown; the fields are ${FIELDS.join(', ')}`)
@@ -170,7 +171,7 @@ function bytesOf(fields: Fields, name: 'key' | 'value'): Uint8Array {
           'with --key FIELD'
       )
     if (!given.isWellFormed()) refuse(`the ${name} has an unpaired surrogate; use ${name}Base64`)
-    return utf8(given)
+    return Buffer.from(given)
   }
   if (text) refuse(`give either ${name} or ${name}Base64, not both`)
   const bytes = Buffer.from(base64, 'base64')

@@ -158,7 +158,8 @@ export class ImportedStores {
     for await (const { key, value, expiresAt: date } of records) {
       if (this.#isOwned(key)) {
         const expiresAt = date === undefined ? undefined : shiftedExpiry(date, -offsetMs)
-        yield { type: 'put', key, value, expiresAt } as const
+        const [ownKey, ownValue] = [new Uint8Array(key), new Uint8Array(value)]
+        yield { type: 'put', key: ownKey, value: ownValue, expiresAt } as const
         continue
       }
       for (const { target, prefix, sections } of layouts) {
