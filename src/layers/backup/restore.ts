@@ -14,8 +14,9 @@ import { spanOfPrefix } from '../../base/protocol/reads/scan.ts'
 import { unexpectedReply } from '../../client/calls/promises.ts'
 import { allGroups } from '../../client/operations/moments/call-all.ts'
 import type { BackupContext } from '../../client/operations/moments/cut.ts'
-import { ScanStream } from '../../client/operations/scans/scan.ts'
+import { type ScanContext, ScanStream } from '../../client/operations/scans/scan.ts'
 import type { BackupHeader } from '../backup-files/file-format.ts'
+import { mapConcurrently } from '../files/window.ts'
 import { clocksOf, FIRST_GROUP, mutate } from '../moments/cluster.ts'
 import { type Batches, mapBatches, mergeByKey } from '../moments/merge.ts'
 import { isRestored } from '../moments/record-kinds.ts'
@@ -41,7 +42,7 @@ const SLOW_COMMAND_MS = 250
 
 /** Writes backup records into a cluster. Methods reject with KeyMeshError or `signal.reason`. */
 export class Restorer {
-  readonly #context: BackupContext
+  readonly #context: BackupContext & ScanContext
   readonly #target: RestoreTarget
   readonly #groups: readonly GroupId[]
   /** The groups whose last written record is a page of a Redis collection. */
@@ -56,7 +57,7 @@ export class Restorer {
   #deletesMax = DELETES_MIN
   #fastestMs = Infinity
 
-  constructor(context: BackupContext, target: RestoreTarget) {
+  constructor(context: BackupContext & ScanContext, target: RestoreTarget) {
     this.#context = context
     this.#target = target
     this.#groups = allGroups(target.partitions)
@@ -69,7 +70,7 @@ export class Restorer {
   withDeletions(records: Batches<BackupRecord>): Batches<BackupRecord> {
     const { prefix, timeoutMs, signal } = this.#target
     const span = spanOfPrefix(prefix)
-    const query = { ...WHOLE_SCAN, groups: this.#groups, span, keysOnly: true }
+    const query = { ...WHOLE_SCAN, groups: this.#groups, span, keysOnly: true, areKeysEnough: true }
     const keys = batchesOf(new ScanStream(this.#context, query, { timeoutMs }), signal)
     const others = mapBatches(keys, (batch) => batch.filter(isRestored))
     return mergeByKey(records, deletionsOf(others))
@@ -175,18 +176,6 @@ function commandLength(records: readonly BackupRecord[], deletesMax: number): nu
   return count
 }
 
-/** After a failure, no further item is started. */
-async function forEachConcurrently<T>(
-  items: readonly T[],
-  run: (item: T) => Promise<void>
-): Promise<void> {
-  const queue = items.toReversed()
-  const work = async (): Promise<void> => {
-    for (let item = queue.pop(); item !== undefined; item = queue.pop()) await run(item)
-  }
-  try {
-    await Promise.all(Array.from({ length: COMMANDS_IN_FLIGHT_MAX }, work))
-  } finally {
-    queue.length = 0
-  }
+async function forEachConcurrently<T>(items: readonly T[], run: (item: T) => Promise<void>) {
+  for await (const _ of mapConcurrently(items, COMMANDS_IN_FLIGHT_MAX, run));
 }

@@ -75,6 +75,25 @@ test('a chain restored into another shape during a crash equals a full backup', 
   expect(leader?.server).toBeUndefined()
 })
 
+test('a restore finds the other keys without reading their records', async () => {
+  const cluster = startCluster('others', 1, 0, { partitions: 1, replicas: 1 })
+  const puts = (from: number) => Array.from({ length: 100 }, (_, i) => put(`k${from + 2 * i}`, 'v'))
+  write(cluster, ...puts(0))
+  const file = await backUp(cluster)
+  write(cluster, ...puts(1), put('later', 'expires', DAY_MS))
+  const context = createCallContext(routerOf(cluster))
+  let hintedScans = 0
+  const call: typeof context.call = (operation, options, done) => {
+    const sent: CallOperation = operation
+    if (sent.kind === 'scan' && sent.scan.areKeysEnough) hintedScans++
+    return context.call(operation, options, done)
+  }
+  const restorer = new Restorer({ ...context, call }, optionsOf(cluster))
+  await finish(cluster, restorer.write(restorer.withDeletions(readChain([await readerOf(file)]))))
+  expect(await linesOf([await backUp(cluster)])).toEqual(await linesOf([file]))
+  expect(hintedScans).toBeGreaterThan(0)
+})
+
 test('a slow backup outlasts its lease, and the rows of an abandoned one are deleted', async () => {
   const cluster = startCluster('leases', 1, 0, { partitions: 1, replicas: 1, clients: 2 })
   write(cluster, collection('list', 'old', 600))
