@@ -10,14 +10,15 @@ const { crc32 } = process.getBuiltinModule('node:zlib')
 
 const BUNDLE = join(import.meta.dirname, 'bundle.js')
 /** The commands that scripts call often. Each runs different code, so each has its own cache. */
-const CACHED_COMMANDS = ['get', 'put', 'delete', 'scan', 'txn', 'lock', 'cluster', 'probe']
+const CACHED_COMMANDS =
+  /^(get|put|delete|scan|txn|lock|cluster|probe|status|import|export|backup|restore|queue|files)$/
 const CHECKSUM_BYTES = 4
 const OWNER_ONLY = 0o600
 
 function cacheFile(): string | undefined {
   const command = process.argv[2] ?? ''
   if (process.env.NODE_DISABLE_COMPILE_CACHE || process.getuid === undefined) return undefined
-  if (!CACHED_COMMANDS.includes(command) || process.argv.includes('--help')) return undefined
+  if (!CACHED_COMMANDS.test(command) || process.argv.includes('--help')) return undefined
   const installation = crc32(BUNDLE + process.execPath).toString(16)
   return join(tmpdir(), `keymesh-code-${process.getuid()}-${installation}-${command}`)
 }
