@@ -64,7 +64,7 @@ interface NewJob {
 
 export class QueueRoutes implements Routes<keyof typeof QUEUE_ENDPOINTS> {
   /** The pages of scans are outside the output budget, so reads take turns. */
-  readonly #slots = new ScanSlots(BUSY)
+  readonly #slots = new ScanSlots(BUSY, { clock: realClock, timers: realTimers })
   #added = 0
 
   /**

@@ -1,6 +1,5 @@
 import type { Cancel, TimeDeps } from '../../../base/platform/clock.ts'
 import { Semaphore, type Slot } from '../../../base/platform/semaphore.ts'
-import { realClock, realTimers } from '../../../base/platform/system.ts'
 import type { Failed, Failure } from '../../../base/protocol/errors.ts'
 
 /**
@@ -18,7 +17,7 @@ export class ScanSlots {
   readonly #deps: TimeDeps
   readonly #slots = new Semaphore(ACTIVE_MAX)
 
-  constructor(busy: Failure, deps: TimeDeps = { clock: realClock, timers: realTimers }) {
+  constructor(busy: Failure, deps: TimeDeps) {
     this.#busy = busy
     this.#deps = deps
   }

@@ -67,9 +67,9 @@ interface PageFormat {
 }
 
 export class ScanRoutes {
-  readonly #slots = new ScanSlots(BUSY)
+  readonly #slots = new ScanSlots(BUSY, { clock: realClock, timers: realTimers })
   /** The pages of a count are outside the output budget, so counts take turns. */
-  readonly #countSlots = new ScanSlots(BUSY)
+  readonly #countSlots = new ScanSlots(BUSY, { clock: realClock, timers: realTimers })
 
   read(call: EndpointCall<'scan'>): void {
     const { reply, backend, query } = call
