@@ -187,7 +187,7 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/integrity/state-verifier.ts',
-        from: '      this.#deferred.push(group)\n',
+        from: '    this.#deferred.push(group)\n',
         to: ''
       }
     ]

@@ -63,7 +63,7 @@ export const SUBFOLDERS: Readonly<Record<string, Order>> = {
   ],
   'core/storage/leveldb': [['formats'], ['database'], ['repair'], ['verification']],
   'core/replication': [
-    ['replies.ts'],
+    ['replies.ts', 'stored-states.ts'],
     ['time'],
     ['partition'],
     ['ports.ts'],

@@ -1,3 +1,4 @@
+import { type Coroutine, suspend } from './coroutine.ts'
 import { errorCode, isError } from './errors.ts'
 
 /** A state of the system that makes disk operations fail although the data is intact. */
@@ -176,6 +177,17 @@ export const PADDING_BYTE = 0xa5
 
 /** Gets the fault of a disk operation, or undefined if it has succeeded. */
 export type Done = (fault: DiskFault | undefined) => void
+
+/** Waits for a disk operation, and returns its result. Throws its fault. */
+export function* awaitDisk<T = void>(
+  start: (done: (fault: DiskFault | undefined, result?: T) => void) => void
+): Coroutine<T> {
+  const [fault, result] = yield* suspend<[DiskFault | undefined, (T | undefined)?]>((resume) => {
+    start((...outcome) => resume(outcome))
+  })
+  if (fault !== undefined) throw fault
+  return result as T
+}
 
 /** Returns undefined if the file does not exist. Throws DiskFault. */
 export function readFile(disk: Pick<Disk, 'size' | 'read'>, name: string): Uint8Array | undefined {

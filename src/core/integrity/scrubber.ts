@@ -1,6 +1,11 @@
 import { probe } from '../../base/platform/code-probe.ts'
 import { type Coroutine, runCoroutine, suspend } from '../../base/platform/coroutine.ts'
-import { DiskFault, isTemporaryFault, type RestorableFile } from '../../base/platform/disk.ts'
+import {
+  awaitDisk,
+  DiskFault,
+  isTemporaryFault,
+  type RestorableFile
+} from '../../base/platform/disk.ts'
 import type { LogTruncator } from '../replication/maintenance/log-truncation.ts'
 import type { NodeReplicas } from '../replication/node-replicas.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
@@ -107,16 +112,14 @@ export class Scrubber {
     const pause = verifier.createPause()
     for (const check of store.verification?.tableChecks() ?? []) {
       yield* suspend(pause)
-      const fault = yield* suspend(check)
-      if (fault !== undefined) throw fault
+      yield* awaitDisk(check)
     }
   }
 
   *#scrubRows(): Coroutine {
     const { nodeReplicas, verifier } = this.#deps
     for (const { group } of [...nodeReplicas.replicas()]) {
-      if (nodeReplicas.get(group) !== undefined)
-        yield* suspend((done) => verifier.verify(group, done))
+      if (nodeReplicas.get(group) !== undefined) yield* verifier.verify(group)
     }
   }
 }

@@ -74,7 +74,7 @@ export class ShrinkVerifier {
     yield* suspend(verifier.createPause())
     if (yield* scrubber.scrubLog('awaited')) {
       // Damaged logs are read too, because a repair checks only the partitions in doubt.
-      yield* suspend((done) => verifier.verifyAll(groups, done, 'awaited'))
+      yield* verifier.verifyAll(groups, 'awaited')
       // After damage the check is repeated, so that the leaders learn of the damage first.
       period.isVerified = intact.every(isIntact)
     } else this.#lastSuspectSegment = nodeReplicas.log.segmentRange()[1]

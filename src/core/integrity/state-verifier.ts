@@ -1,4 +1,10 @@
-import { type StoreVerification, ViewExpired } from '../../base/platform/state-store.ts'
+import { type Coroutine, runCoroutine, spawn, suspend } from '../../base/platform/coroutine.ts'
+import { awaitDisk } from '../../base/platform/disk.ts'
+import {
+  type PageEntry,
+  type StoreVerification,
+  ViewExpired
+} from '../../base/platform/state-store.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { DamageMarks } from '../mesh/identity/identity.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
@@ -14,19 +20,9 @@ import {
 
 const PAGE_ENTRIES = 512
 
-type OnVerified = (damage: StateDamaged | undefined) => void
-
-interface VerifyDeps {
+interface StateVerifierDeps extends Pick<NodeDeps, 'store' | 'logger'>, BackgroundPaceDeps {
   readonly cache: WriteBackCache
   readonly fatal: (fault: Error) => void
-  /** Decides when each page is read. By default it is read immediately. */
-  readonly schedule?: Pause
-}
-
-interface StateVerifierDeps
-  extends VerifyDeps,
-    Pick<NodeDeps, 'store' | 'logger'>,
-    BackgroundPaceDeps {
   readonly marks: () => DamageMarks
   /** Called for what the background checks find, which includes StateDamaged. */
   readonly onFault: (fault: Error) => void
@@ -56,15 +52,14 @@ export class StateVerifier {
     if (this.#verification?.isInherited) this.#deferred = []
   }
 
-  /** Calls `done`, possibly synchronously, when the replica of `group` may be opened. */
-  beforeOpen(group: GroupId, done: OnVerified, fatal: (fault: Error) => void): void {
-    if (this.#repaired.delete(group)) done(undefined)
-    else if (this.#deferred === undefined || this.#deps.marks().quarantined?.includes(group))
-      verifyState({ cache: this.#deps.cache, fatal }, group, done)
-    else {
-      this.#deferred.push(group)
-      done(undefined)
-    }
+  /** Returns the damage that keeps the replica of `group` from being opened, if there is any. */
+  *beforeOpen(group: GroupId): Coroutine<StateDamaged | undefined> {
+    const { cache, marks } = this.#deps
+    if (this.#repaired.delete(group)) return undefined
+    if (this.#deferred === undefined || marks().quarantined?.includes(group))
+      return yield* verifyState(cache, group)
+    this.#deferred.push(group)
+    return undefined
   }
 
   /** Lets `groups` open once without a check, because a repair has verified what was in doubt. */
@@ -89,7 +84,7 @@ export class StateVerifier {
     this.#deferred = undefined
     this.#mustWait = hasUnmarkedDamage
     this.tick()
-    if (groups !== undefined) this.verifyAll(groups)
+    if (groups !== undefined) runCoroutine(this.verifyAll(groups), this.#deps.isClosed)
   }
 
   tick(): void {
@@ -99,22 +94,20 @@ export class StateVerifier {
     this.#deps.cache.keyIndex.isHeldBack = mustWait
     if (mustWait) return
     this.#mustWait = undefined
-    this.#verification?.confirm(this.#deps.onFault, (done) => this.#verifyAgain(done))
+    this.#verification?.confirm(this.#deps.onFault, (done) => void spawn(this.#verifyAgain(), done))
   }
 
   /** Verifies the rows of `group` in the background. */
-  verify(group: GroupId, done: () => void, urgency: Urgency = 'routine'): void {
-    const { cache, fatal, onFault } = this.#deps
+  *verify(group: GroupId, urgency: Urgency = 'routine'): Coroutine {
+    const { cache, onFault } = this.#deps
     const rows = cache.flushedRows(group)
     // Such a partition is known to fail, and each attempt to repair it reads all its rows.
     const isQuarantined = (): boolean => cache.table(group).quarantine !== undefined
     const wasQuarantined = isQuarantined()
-    const schedule = createPause(this.#deps, urgency, () => cache.values.isHeldUp)
-    verifyState({ cache, fatal, schedule }, group, (damage) => {
-      if (damage !== undefined && rows.isCurrent && !wasQuarantined && !isQuarantined())
-        onFault(damage)
-      done()
-    })
+    const pause = createPause(this.#deps, urgency, () => cache.values.isHeldUp)
+    const damage = yield* verifyState(cache, group, pause)
+    if (damage !== undefined && rows.isCurrent && !wasQuarantined && !isQuarantined())
+      onFault(damage)
   }
 
   /** Paces the steps of one check in the background. */
@@ -122,62 +115,67 @@ export class StateVerifier {
     return createPause(this.#deps, urgency)
   }
 
-  #verifyAgain(done: (isVerified: boolean) => void): void {
-    const { cache, fatal, isClosed } = this.#deps
+  /** Returns whether the check could run. */
+  *#verifyAgain(): Coroutine<boolean> {
+    const { cache, isClosed } = this.#deps
     // Give up while a snapshot is arriving: its rows cannot be checked yet, so the store cannot be
     // declared verified.
-    if (isClosed() || cache.isReceivingSnapshot) {
-      done(false)
-      return
-    }
+    if (isClosed() || cache.isReceivingSnapshot) return false
     cache.keyIndex.checkBeforeNextStart()
-    cache.storedGroups((fault, groups) => {
-      if (fault === undefined) this.verifyAll(groups, () => done(true))
-      else fatal(fault)
-    })
+    yield* this.verifyAll(yield* awaitDisk<readonly GroupId[]>((done) => cache.storedGroups(done)))
+    return !isClosed()
   }
 
   /** Verifies the rows of several groups in the background, one after another. */
-  verifyAll([group, ...rest]: readonly GroupId[], done?: () => void, urgency?: Urgency): void {
-    const { logger, isClosed } = this.#deps
-    if (isClosed()) return
-    if (group === undefined) {
-      logger.log('info', 'data verified', {})
-      done?.()
-      return
+  *verifyAll(groups: readonly GroupId[], urgency?: Urgency): Coroutine {
+    for (const group of groups) {
+      if (this.#deps.isClosed()) return
+      yield* this.verify(group, urgency)
     }
-    this.verify(group, () => this.verifyAll(rest, done, urgency), urgency)
+    this.#deps.logger.log('info', 'data verified', {})
   }
 }
 
 /**
  * Reads the whole stored state of `group` and compares it with the counts and hashes of its last
  * flush. This detects missing keys, which occur because LevelDB silently skips damaged blocks of
- * its write-ahead log. The check takes about 3 µs per record.
+ * its write-ahead log. The check takes about 3 µs per record. Without `pause`, it reads each page
+ * at once. Throws any fault that is not damage of the group.
  */
-export function verifyState(deps: VerifyDeps, group: GroupId, done: OnVerified): void {
-  const { cache, fatal, schedule = (read) => read() } = deps
-  const check = new IntegrityCheck()
-  const view = cache.snapshot(group)
-  let liveBytes = 0
-  const read = (isFirst: boolean): void => {
-    view.next(PAGE_ENTRIES, (fault, entries) => {
-      // A group that was never flushed has no rows at all.
-      const isUnused = isFirst && entries.length === 0
-      const damage = fault === undefined && !isUnused ? check.addPage(entries) : undefined
-      for (const [key, value] of entries) liveBytes += cache.values.storedBytesOf(key, value)
-      if (damage === undefined && entries.length > 0) {
-        schedule(() => read(false))
-        return
-      }
+export function* verifyState(
+  cache: WriteBackCache,
+  group: GroupId,
+  pause?: Pause
+): Coroutine<StateDamaged | undefined> {
+  for (;;) {
+    const view = cache.snapshot(group)
+    try {
+      cache.compactions.onMeasured(group, yield* checkRows(cache, group, view, pause))
+      return undefined
+    } catch (error) {
+      if (error instanceof StateDamaged) return error
+      if (!(error instanceof ViewExpired)) throw error
+    } finally {
       view.release()
-      if (fault === undefined && damage === undefined)
-        cache.compactions.onMeasured(group, liveBytes)
-      if (fault instanceof ViewExpired) verifyState(deps, group, done)
-      else if (fault instanceof StateDamaged) done(fault)
-      else if (fault !== undefined) fatal(fault)
-      else done(damage && new StateDamaged(group, damage.message))
-    })
+    }
   }
-  schedule(() => read(true))
+}
+
+/** Returns the stored size of the rows. */
+function* checkRows(
+  cache: WriteBackCache,
+  group: GroupId,
+  view: ReturnType<WriteBackCache['snapshot']>,
+  pause?: Pause
+): Coroutine<number> {
+  const check = new IntegrityCheck()
+  for (let [isFirst, bytes] = [true, 0]; ; isFirst = false) {
+    if (pause !== undefined) yield* suspend(pause)
+    const rows = yield* awaitDisk<readonly PageEntry[]>((done) => view.next(PAGE_ENTRIES, done))
+    // A group that was never flushed has no rows at all.
+    const damage = isFirst && rows.length === 0 ? undefined : check.addPage(rows)
+    if (damage !== undefined) throw new StateDamaged(group, damage.message)
+    if (rows.length === 0) return bytes
+    for (const [key, value] of rows) bytes += cache.values.storedBytesOf(key, value)
+  }
 }

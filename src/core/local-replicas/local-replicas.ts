@@ -1,5 +1,6 @@
 import { probe } from '../../base/platform/code-probe.ts'
-import type { DiskFault } from '../../base/platform/disk.ts'
+import { type Coroutine, runCoroutine } from '../../base/platform/coroutine.ts'
+import { awaitDisk } from '../../base/platform/disk.ts'
 import type { ClusterMap, Placement } from '../../base/protocol/cluster/map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
 import { FRAME } from '../../base/protocol/links/frame.ts'
@@ -94,23 +95,33 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   open(map: ClusterMap, done: () => void): void {
     this.#map = map
     this.#isOpening = true
-    const { services, fatal } = this.#deps
-    const onOpen = (): void => {
-      const damaged = () =>
-        [...this.#nodeReplicas.logs()].filter(({ damage }) => damage !== undefined)
-      services.verifier.onAllOpen(damaged().length > 0, () => damaged().some(isOnlyVoter))
-      if (this.#nodeReplicas.isStopped) return
-      services.savedChanges.restore()
-      done()
-    }
-    services.cache.storedGroups((fault, stored) => {
-      if (fault !== undefined) fatal(fault)
-      else {
-        this.#handover.reconcile(stored, this.#deps.maps.bootstrapMap)
-        this.#forgetRemoved()
-        this.#open(onOpen)
-      }
-    })
+    this.#run(this.#openAll(done))
+  }
+
+  *#openAll(done: () => void): Coroutine {
+    const { verifier, savedChanges } = this.#deps.services
+    this.#handover.reconcile(yield* this.#storedGroups(), this.#deps.maps.bootstrapMap)
+    this.#forgetRemoved()
+    yield* this.#openMissing()
+    const damaged = () =>
+      [...this.#nodeReplicas.logs()].filter(({ damage }) => damage !== undefined)
+    verifier.onAllOpen(damaged().length > 0, () => damaged().some(isOnlyVoter))
+    if (this.#nodeReplicas.isStopped) return
+    savedChanges.restore()
+    done()
+  }
+
+  /** The log and the store must not be accessed after a fault or a stop. */
+  #run(coroutine: Coroutine): void {
+    runCoroutine(coroutine, () => this.#nodeReplicas.isStopped)
+  }
+
+  #storedGroups(): Coroutine<readonly GroupId[]> {
+    return awaitDisk((done) => this.#deps.cache.storedGroups(done))
+  }
+
+  #drop(groups: readonly GroupId[]): Coroutine {
+    return awaitDisk((done) => this.#deps.cache.drop(groups, done))
   }
 
   #forgetRemoved(): void {
@@ -159,34 +170,28 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   #openMore(): void {
     if (this.#isOpening) return
     this.#isOpening = true
-    this.#open(() => {})
+    this.#run(this.#openMissing())
   }
 
   /** Opens the missing replicas, then checks again, because the map can change in the meantime. */
-  #open(done: () => void): void {
-    const { log, nodeReplicas } = this.#deps.services
-    if (nodeReplicas.isStopped) return
-    const again = this.#unlessFailed(() => this.#open(done))
-    const missing = this.#missing()
-    const leftovers = missing
-      .filter(({ origin }) => origin === 'joining')
-      .map(({ placement }) => placement.group)
-    const orphans = this.#orphansAmong(
-      leftovers.filter((group) => this.#deps.cache.isStored(group))
-    )
-    if (orphans.length > 0) this.#deps.cache.drop(orphans, again)
-    else if (missing.length > 0) {
-      openReplicas(this.#openDeps(), missing, () => {
-        log.commit((fault) => {
-          if (fault === undefined) this.#onOpened()
-          again(fault)
-        })
-      })
-    } else if (this.#mayHaveOrphans && this.#knowsAllPartitions) this.#dropOrphans(again)
-    else {
-      this.#isOpening = false
-      done()
+  *#openMissing(): Coroutine {
+    const { log, cache } = this.#deps
+    for (;;) {
+      const missing = this.#missing()
+      const leftovers = missing
+        .filter(({ origin }) => origin === 'joining')
+        .map(({ placement }) => placement.group)
+      const orphans = this.#orphansAmong(leftovers.filter((group) => cache.isStored(group)))
+      if (orphans.length > 0) yield* this.#drop(orphans)
+      else if (missing.length > 0) {
+        yield* openReplicas(this.#openDeps(), missing)
+        if (this.#nodeReplicas.isStopped) return
+        yield* awaitDisk((done) => log.commit(done))
+        this.#onOpened()
+      } else if (this.#mayHaveOrphans && this.#knowsAllPartitions) yield* this.#dropOrphans()
+      else break
     }
+    this.#isOpening = false
   }
 
   #openDeps(): OpenDeps {
@@ -196,10 +201,6 @@ export class LocalReplicas implements LogListener, PartitionOwners {
       isOnlyNode: this.#map?.nodes.length === 1,
       bootstrapMap: () => requireBootstrapMap(this.#deps.maps)
     }
-  }
-
-  #unlessFailed(next: () => void): (fault: DiskFault | undefined) => void {
-    return (fault) => (fault === undefined ? next() : this.#deps.fatal(fault))
   }
 
   /** Joining replicas come last, because one of the other logs may still hold their partition. */
@@ -253,17 +254,14 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   }
 
   /** A crash during a removal leaves orphans behind, and so does the repair of a log. */
-  #dropOrphans(done: (fault: DiskFault | undefined) => void): void {
-    const { cache } = this.#deps
-    cache.storedGroups((fault, stored) => {
-      if (this.#nodeReplicas.isStopped) return
-      if (fault !== undefined || !this.#knowsAllPartitions) return done(fault)
-      this.#mayHaveOrphans = false
-      const orphans = this.#orphansAmong(stored)
-      if (orphans.length === 0) return done(undefined)
-      probe('local-replicas: drops the state of a replica removed before the restart')
-      cache.drop(orphans, done)
-    })
+  *#dropOrphans(): Coroutine {
+    const stored = yield* this.#storedGroups()
+    if (!this.#knowsAllPartitions) return
+    this.#mayHaveOrphans = false
+    const orphans = this.#orphansAmong(stored)
+    if (orphans.length === 0) return
+    probe('local-replicas: drops the state of a replica removed before the restart')
+    yield* this.#drop(orphans)
   }
 
   /** The host of a log that the node's log has never known is no orphan: it proves a loss. */
@@ -381,14 +379,14 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     for (const one of groups) cache.abandon(one)
     this.#close(replica, 'the replica was removed from its partition')
     log.tombstone(group, id + 1)
-    this.#release(group, (done) => cache.drop(groups, done))
+    this.#run(this.#release(group, groups))
   }
 
   /** Opens a replica again, after its state or its log was repaired. */
   #reopen(replica: LogReplica): void {
     probe('local-replicas: reopens a repaired replica')
     this.#close(replica, 'the replica was repaired')
-    this.#release(replica.group, (done) => done(undefined))
+    this.#run(this.#release(replica.group, []))
   }
 
   #close(replica: LogReplica, reason: string): void {
@@ -398,21 +396,17 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   }
 
   /**
-   * Syncs the log of a stopped replica and runs `cleanUp`. Then opens the replica that this node
-   * should have of `group`, if any.
+   * Syncs the log of a stopped replica and deletes the states of `dropped`. Then opens the replica
+   * that this node should have of `group`, if any.
    */
-  #release(group: GroupId, cleanUp: (done: (fault: DiskFault | undefined) => void) => void): void {
-    const { log, nodeReplicas, damaged } = this.#deps.services
+  *#release(group: GroupId, dropped: readonly GroupId[]): Coroutine {
+    const { log, damaged } = this.#deps
     this.#closing.add(group)
-    const onCleanedUp = this.#unlessFailed(() => {
-      this.#closing.delete(group)
-      damaged.unmark(group)
-      this.#openMore()
-    })
-    const onSynced = this.#unlessFailed(() => cleanUp(onCleanedUp))
-    log.commit((fault) => {
-      if (!nodeReplicas.isStopped) onSynced(fault)
-    })
+    yield* awaitDisk((done) => log.commit(done))
+    if (dropped.length > 0) yield* this.#drop(dropped)
+    this.#closing.delete(group)
+    damaged.unmark(group)
+    this.#openMore()
   }
 }
 

@@ -11,13 +11,13 @@ import type { LogState } from '../state/log-state.ts'
 import { StateDamaged } from '../state/rows/damage.ts'
 import type { NodeLog } from '../storage/log/log.ts'
 import { hasLostSplit, initialLayout } from './lost-splits.ts'
-import { type ReplicaFactoryDeps, splitReplica, startOfSplit } from './open-replicas.ts'
+import { type OpenDeps, splitReplica, startOfSplit } from './open-replicas.ts'
 
 interface HandoverDeps extends ReplicaStorage {
   readonly self: NodeId
   readonly log: NodeLog
   readonly damaged: DamagedReplicas
-  readonly factory: () => ReplicaFactoryDeps
+  readonly factory: () => OpenDeps
   /** Called when a log has been closed for good, or a state may have lost its log. */
   readonly onChanged: () => void
 }

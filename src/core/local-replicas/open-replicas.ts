@@ -1,5 +1,7 @@
-import { panic } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
+import { type Coroutine, inParallel } from '../../base/platform/coroutine.ts'
+import { awaitDisk } from '../../base/platform/disk.ts'
+import { isError } from '../../base/platform/errors.ts'
 import type { ClusterMap, Placement } from '../../base/protocol/cluster/map.ts'
 import {
   type GroupId,
@@ -25,11 +27,13 @@ import type {
 import { LogReplica } from '../replication/log/log-replica.ts'
 import { isPreferred } from '../replication/log/replica-locations.ts'
 import type { ReplicaStorage } from '../replication/maintenance/flusher.ts'
-import type { StateDeps } from '../replication/stored-states.ts'
 import {
+  emptyState,
   INITIAL_POSITION,
   initialGuests,
   initializeStates,
+  type Opening,
+  type OpenPartition,
   openEach,
   openGuests,
   openState
@@ -39,10 +43,7 @@ import { UnusableData } from '../runtime/unusable-data.ts'
 import type { LogLayout } from '../state/log/log-layout.ts'
 import { LogState } from '../state/log-state.ts'
 import { StateDamaged } from '../state/rows/damage.ts'
-import type { Table } from '../state/rows/rows.ts'
-import { loadSavedState } from '../state/saved-state/meta.ts'
-import type { StateLimits } from '../state/state-limits.ts'
-import { StateMachine } from '../state/state-machine.ts'
+import type { StateMachine } from '../state/state-machine.ts'
 import { KEEP_DIRECTORY } from '../storage/errors.ts'
 import { coverHoles } from '../storage/log/holes.ts'
 import type { NodeLog, RecoveredGroup } from '../storage/log/log.ts'
@@ -51,35 +52,19 @@ import { NO_HARD_STATE, NO_SNAPSHOT } from '../storage/log/log-records.ts'
 /** How many logs are opened at once. Each holds up to 1 MiB of its state in memory. */
 const CONCURRENT_OPENS_MAX = 8
 const INITIAL_HARD_STATE: HardState = { term: 1, vote: 0 }
-const NO_ROWS: Table = {
-  get: () => undefined,
-  set: () => panic('a damaged replica must not write')
-}
 
-export interface OpenDeps extends ReplicaStorage, Pick<NodeDeps, 'random' | 'limits'> {
+export interface OpenDeps
+  extends ReplicaStorage,
+    Pick<NodeDeps, 'random' | 'limits' | 'stateLimits'> {
   readonly log: NodeLog
   readonly verifier: StateVerifier
   readonly damaged: DamagedReplicas
   readonly losses: Losses
-  readonly stateLimits: Partial<StateLimits> | undefined
-  readonly fatal: (fault: Error) => void
   readonly bootstrapMap: () => ClusterMap
   readonly isOnlyNode: boolean
   readonly needsAllVotes: () => boolean
   readonly mayBeOutdated: () => boolean
 }
-
-export type ReplicaFactoryDeps = Pick<
-  OpenDeps,
-  | 'nodeReplicas'
-  | 'log'
-  | 'losses'
-  | 'random'
-  | 'limits'
-  | 'isOnlyNode'
-  | 'needsAllVotes'
-  | 'mayBeOutdated'
->
 
 interface ReplicaParts {
   readonly placement: Placement
@@ -106,112 +91,72 @@ interface ReplicaSources {
   readonly bootstrapMap: ClusterMap | undefined
 }
 
-/** Recovers or creates the replicas and adds them to NodeReplicas, which must not have them yet. */
-export function openReplicas(
-  deps: OpenDeps,
-  specs: readonly ReplicaSpec[],
-  done: () => void
-): void {
-  let remaining = specs.length
-  let nextIndex = 0
-  let failed = false
-  const fatal = (fault: Error): void => {
-    if (!failed) deps.fatal(fault)
-    failed = true
-  }
-  if (remaining === 0) {
-    done()
-    return
-  }
-  // The log and the store must not be accessed after a fault or a stop.
-  const isClosed = (): boolean => failed || deps.nodeReplicas.isStopped
-  const openNext = (): void => {
-    const spec = specs[nextIndex++]
-    if (spec === undefined || isClosed()) return
-    addReplica({ ...deps, fatal, isClosed }, spec, () => {
-      remaining--
-      if (remaining === 0) done()
-      else openNext()
-    })
-  }
-  for (let i = 0; i < CONCURRENT_OPENS_MAX; i++) openNext()
+/**
+ * Recovers or creates the replicas and adds them to NodeReplicas, which must not have them yet.
+ * Throws UnusableData or DiskFault.
+ */
+export function* openReplicas(deps: OpenDeps, specs: readonly ReplicaSpec[]): Coroutine {
+  const add = (spec: ReplicaSpec) => addReplica(deps, spec)
+  const fault = yield* inParallel(specs, CONCURRENT_OPENS_MAX, add, (fault) => fault)
+  if (fault !== undefined) throw fault
 }
 
-/** Calls `done` unless the node has failed or stopped. */
-function addReplica(
-  deps: OpenDeps & { readonly isClosed: () => boolean },
-  spec: ReplicaSpec,
-  done: () => void
-): void {
-  const { nodeReplicas, damaged, fatal, isClosed } = deps
+/** Returns the error that must end the node, if there is one. */
+function* addReplica(deps: OpenDeps, spec: ReplicaSpec): Coroutine<UnusableData | undefined> {
+  const { nodeReplicas, damaged, log } = deps
   const { group } = spec.placement
-  const add = (states: LogState): void => {
-    // The loss of a table can remove a whole flush, or uncover an earlier one.
-    if (spec.origin === 'log' && states.applied.index < spec.known.start.snapshot.index)
-      return openDamaged(spec.known, new StateDamaged(group, 'it is older than its log'))
-    const replica = openReplica(deps, spec, states)
-    const refusal = deps.losses.refusalOf(replica)
-    if (refusal !== undefined) return fatal(refusal)
-    const serve = (fault?: Error): void => {
-      if (fault !== undefined) fatal(fault)
-      if (isClosed()) return
-      nodeReplicas.add(replica)
-      done()
-    }
-    // Raft takes the log with which it starts for durable, and acknowledges it without a sync.
-    if (spec.origin === 'log' && needsReset(spec.known.start, states)) deps.log.commit(serve)
-    else serve()
+  // The log and the store must not be accessed after a fault or a stop.
+  if (nodeReplicas.isStopped) return undefined
+  if (spec.origin === 'log' && damaged.isMarked(group)) {
+    nodeReplicas.add(replicaWithoutState(deps, spec))
+    return void damaged.restoreMark(group)
   }
-  const openDamaged = (known: RecoveredGroup, damage?: StateDamaged): void => {
-    nodeReplicas.add(replicaWithoutState(deps, spec, known))
-    if (damage === undefined) damaged.restoreMark(group)
-    else damaged.onFault(damage, group)
-    if (!isClosed()) done()
+  const states = yield* openVerified(deps, spec)
+  if (nodeReplicas.isStopped) return undefined
+  if (states instanceof StateDamaged) {
+    if (spec.origin !== 'log')
+      return new UnusableData(`${states.message}, and its log is missing. ${KEEP_DIRECTORY}`)
+    nodeReplicas.add(replicaWithoutState(deps, spec))
+    return void damaged.onFault(states, group)
   }
-  let hasFailed = false
-  const onFault = (fault: Error): void => {
-    if (hasFailed) return
-    hasFailed = true
-    if (!(fault instanceof StateDamaged)) fatal(fault)
-    else if (spec.origin === 'log') openDamaged(spec.known, fault)
-    else fatal(new UnusableData(`${fault.message}, and its log is missing. ${KEEP_DIRECTORY}`))
-  }
-  if (spec.origin === 'log' && damaged.isMarked(group)) openDamaged(spec.known)
-  else openVerified({ ...deps, fatal: onFault, isClosed: () => hasFailed || isClosed() }, spec, add)
+  if (states instanceof UnusableData) return states
+  const replica = openReplica(deps, spec, states)
+  const refusal = deps.losses.refusalOf(replica)
+  if (refusal !== undefined) return refusal
+  // Raft takes the log with which it starts for durable, and acknowledges it without a sync.
+  if (spec.origin === 'log' && needsReset(spec.known.start, states))
+    yield* awaitDisk((done) => log.commit(done))
+  if (!nodeReplicas.isStopped) nodeReplicas.add(replica)
+  return undefined
 }
 
-function openVerified(
-  deps: OpenDeps & StateDeps,
-  spec: ReplicaSpec,
-  done: (states: LogState) => void
-): void {
-  const { verifier, fatal, isClosed } = deps
-  const open = (group: GroupId, opened: (state: StateMachine) => void): void => {
-    const onVerified = (damage: StateDamaged | undefined): void => {
-      if (isClosed()) return
-      if (damage !== undefined) fatal(damage)
-      else openState(deps, group, opened)
-    }
-    verifier.beforeOpen(group, onVerified, fatal)
+function* openVerified(deps: OpenDeps, spec: ReplicaSpec): Opening<LogState | UnusableData> {
+  const open: OpenPartition = (group) => openPartition(deps, group)
+  const host = yield* open(spec.placement.group)
+  if (isError(host)) return host
+  const isNew = host.applied.index === 0
+  if (!isNew && spec.origin !== 'log') return missingLog(host.group)
+  const startIndex = spec.origin === 'log' ? spec.known.start.snapshot.index : 0
+  if (!isNew || (startIndex !== INITIAL_POSITION.index && spec.origin !== 'bootstrap')) {
+    const states = yield* openGuests(host, open)
+    // The loss of a table can remove a whole flush, or uncover an earlier one.
+    const isTooOld = !isError(states) && states.applied.index < startIndex
+    return isTooOld ? new StateDamaged(host.group, 'it is older than its log') : states
   }
-  open(spec.placement.group, (host) => {
-    const isNew = host.applied.index === 0
-    if (!isNew && spec.origin !== 'log') return fatal(missingLog(host.group))
-    const isInitial =
-      spec.origin === 'log'
-        ? spec.known.start.snapshot.index === INITIAL_POSITION.index
-        : spec.origin === 'bootstrap'
-    if (!isNew || !isInitial) return openGuests(host, open, fatal, done)
-    // The log still has every entry, if the node stopped before its first flush.
-    if (spec.origin === 'log') probe('local-replicas: recovers a group that was never flushed')
-    const map = deps.bootstrapMap()
-    openEach(initialGuests(map, host.group), open, (guests) => {
-      const used = guests.find(({ applied }) => applied.index > 0)
-      if (used === undefined) done(initializeStates(map, host, guests))
-      else if (spec.origin === 'log') fatal(new StateDamaged(host.group, 'its rows are missing'))
-      else fatal(missingLog(used.group))
-    })
-  })
+  // The log still has every entry, if the node stopped before its first flush.
+  if (spec.origin === 'log') probe('local-replicas: recovers a group that was never flushed')
+  const map = deps.bootstrapMap()
+  const guests = yield* openEach(initialGuests(map, host.group), open)
+  if (isError(guests)) return guests
+  const used = guests.find(({ applied }) => applied.index > 0)
+  if (used === undefined) return initializeStates(map, host, guests)
+  return spec.origin === 'log'
+    ? new StateDamaged(host.group, 'its rows are missing')
+    : missingLog(used.group)
+}
+
+function* openPartition(deps: OpenDeps, group: GroupId): Opening<StateMachine> {
+  return (yield* deps.verifier.beforeOpen(group)) ?? (yield* openState(deps, group))
 }
 
 function missingLog(group: GroupId): UnusableData {
@@ -224,13 +169,10 @@ function missingLog(group: GroupId): UnusableData {
 /** A damaged replica needs only its log. Its state stays empty, since it applies no entries. */
 function replicaWithoutState(
   deps: OpenDeps,
-  { placement, id }: ReplicaSpec,
-  { start }: RecoveredGroup
+  { placement, id, known: { start } }: Extract<ReplicaSpec, { origin: 'log' }>
 ): LogReplica {
   probe('local-replicas: opens a damaged replica')
-  const options = { group: placement.group, table: NO_ROWS, limits: deps.stateLimits }
-  const saved = loadSavedState(undefined, { sessions: [], transactions: [], locks: [] })
-  const states = new LogState(new StateMachine(options, saved))
+  const states = new LogState(emptyState(placement.group, deps.stateLimits))
   const applied = start.snapshot.index
   const log = createReplica(deps, { placement, id, start: { ...start, applied }, states })
   log.isDiscarded = deps.damaged.isMarked(log.group) && !deps.cache.isStored(log.group)
@@ -262,7 +204,7 @@ export function startOfSplit({ applied }: Pick<LogLayout, 'applied'>, configurat
 
 /** Creates the dormant replica `id` of a log that `parent` has split off. */
 export function splitReplica(
-  deps: ReplicaFactoryDeps,
+  deps: OpenDeps,
   parent: LogReplica,
   states: LogState,
   id: ReplicaId
@@ -343,7 +285,7 @@ export function termAt(
   return term
 }
 
-function createReplica(deps: ReplicaFactoryDeps, { start, ...parts }: ReplicaParts): LogReplica {
+function createReplica(deps: OpenDeps, { start, ...parts }: ReplicaParts): LogReplica {
   const { placement, id } = parts
   const { limits, random, nodeReplicas } = deps
   const options: RaftOptions = {

@@ -21,17 +21,17 @@ import { BackupReads } from '../replication/backup/reads.ts'
 import { ConsistencyCheck } from '../replication/maintenance/consistency-check.ts'
 import { Flusher, type ReplicaStorage } from '../replication/maintenance/flusher.ts'
 import { Scans } from '../replication/multi-key-reads/scans.ts'
-import type { LogListener } from '../replication/node-replicas.ts'
 import {
+  type LogListener,
   NodeReplicas,
-  type NodeReplicasOptions,
   type TransactionDeps
 } from '../replication/node-replicas.ts'
-import type { PartitionOwners } from '../replication/snapshots/incoming-snapshots.ts'
-import { IncomingSnapshots } from '../replication/snapshots/incoming-snapshots.ts'
+import {
+  IncomingSnapshots,
+  type PartitionOwners
+} from '../replication/snapshots/incoming-snapshots.ts'
 import type { SnapshotSpaceDeps } from '../replication/snapshots/snapshot-space.ts'
 import { Snapshots } from '../replication/snapshots/snapshots.ts'
-import { openStates } from '../replication/stored-states.ts'
 import { DATABASE_PASSES } from '../replication/sweeping/database-passes.ts'
 import { ENDED_BACKUPS } from '../replication/sweeping/ended-backups.ts'
 import { EXPIRED_KEYS } from '../replication/sweeping/expired-keys.ts'
@@ -44,7 +44,6 @@ import { LOG_END_KEY, readRecord } from '../runtime/node-records.ts'
 import type { NodeDeps } from '../runtime/ports.ts'
 import { UnusableData } from '../runtime/unusable-data.ts'
 import { isIntactRow } from '../state/keys/keys.ts'
-import { StateDamaged } from '../state/rows/damage.ts'
 import { EntriesDamaged, KEEP_DIRECTORY } from '../storage/errors.ts'
 import { type NodeLog, openLog } from '../storage/log/log.ts'
 import { WriteBackCache } from '../storage/write-back-cache.ts'
@@ -57,39 +56,25 @@ import { SpaceKeeper } from './space-keeper.ts'
 
 const SWEEP_JOBS = [EXPIRED_KEYS, UNREFERENCED_PAGES, REWINDS, ENDED_BACKUPS, DATABASE_PASSES]
 
-export interface ReplicaServices extends ReplicaStorage {
-  readonly log: NodeLog
-  readonly snapshots: Snapshots
-  readonly incoming: IncomingSnapshots
-  readonly scans: Scans
-  readonly backupReads: BackupReads
-  readonly verifier: StateVerifier
-  readonly shrinkVerifier: ShrinkVerifier
-  readonly scrubber: Scrubber
-  readonly damaged: DamagedReplicas
-  readonly repairs: Repairs
-  readonly losses: Losses
-  readonly entryExchange: EntryExchange
-  readonly erasure: Erasure
-  readonly space: SpaceKeeper
-  readonly consistencyCheck: ConsistencyCheck
-  readonly savedChanges: SavedRecentChanges
-  readonly tick: (now: number) => void
-}
-
-interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyOn'> {
+interface ReplicaServicesDeps
+  extends Omit<NodeDeps, 'fatal'>,
+    DamageDeps,
+    Pick<SnapshotSpaceDeps, 'copyOn'> {
+  readonly self: NodeId
+  /** As it was at the start of the node. */
+  readonly identity: Identity
   readonly bootNonce: number
   readonly time: ClusterClock
   readonly clockRecord: ClockRecord
   readonly diskMonitor: DiskMonitor
   readonly transactions: TransactionDeps
-  readonly onLeadership: (group: GroupId) => void
+  readonly onElected: (group: GroupId) => void
   readonly versions: Versions
   readonly checkChange: (change: ClusterChange) => string | undefined
   readonly relays: Relays
   readonly links: LinkTimes
   readonly broadcastDigests: (claims: readonly DigestClaim[]) => void
-  readonly startQueued: () => boolean
+  readonly admitQueued: () => boolean
   readonly map: () => ClusterMap | undefined
   readonly files: () => readonly RestorableFile[]
   readonly isCurrent: (peer: NodeId, log: GroupId) => boolean
@@ -99,282 +84,212 @@ interface ReplicaServicesDeps extends DamageDeps, Pick<SnapshotSpaceDeps, 'copyO
   readonly localReplicas: () => LogListener & PartitionOwners
 }
 
-function openCache(
-  { store, valueDisk, limits, random }: NodeDeps,
-  deps: ReplicaServicesDeps,
-  onFault: (fault: Error) => void,
-  expectedBytes: () => number
-): WriteBackCache {
-  const { diskMonitor } = deps
-  const usableBytes = (): number => {
-    diskMonitor.measure()
-    return diskMonitor.stateUsableBytes
-  }
-  return new WriteBackCache(store, {
-    onFault,
-    space: {
-      usableBytes,
-      expectedBytes,
-      lowBytes: limits.diskLowBytes,
-      fullBytes: limits.diskFullBytes,
-      marginBytes: () => diskMonitor.marginBytes,
-      reserve: {
-        bytes: () => diskMonitor.stateReserveBytes,
-        releaseFor: (bytes) => diskMonitor.fits(bytes)
-      }
-    },
-    valueDisk,
-    valueLimits: limits,
-    rowMemoryLimits: limits,
-    isIntact: isIntactRow,
-    keyFilterMisses: limits.keyFilterMisses,
-    directoryBytes: limits.directoryBytes,
-    hashSeed: random.fork('cache').below(2 ** 32),
-    version: deps.versions.own
-  })
-}
+/** Creates and connects the components that all replicas of a node share. */
+export class ReplicaServices implements ReplicaStorage {
+  readonly log: NodeLog
+  readonly cache: WriteBackCache
+  readonly nodeReplicas: NodeReplicas
+  readonly flusher: Flusher
+  readonly damaged: DamagedReplicas
+  readonly snapshots: Snapshots
+  readonly incoming: IncomingSnapshots
+  readonly space: SpaceKeeper
+  readonly verifier: StateVerifier
+  readonly consistencyCheck: ConsistencyCheck
+  readonly scrubber: Scrubber
+  readonly shrinkVerifier: ShrinkVerifier
+  readonly erasure: Erasure
+  readonly repairs: Repairs
+  readonly losses: Losses
+  readonly entryExchange: EntryExchange
+  readonly scans: Scans
+  readonly backupReads = new BackupReads()
+  readonly savedChanges: SavedRecentChanges
+  readonly #deps: ReplicaServicesDeps
+  readonly #sweepers: readonly Sweeper[]
+  readonly #trimming: Sweeper
 
-/** Throws UnusableData, LogCorrupt, StoreNewer or DiskFault. */
-export function openReplicaServices(
-  options: NodeDeps,
-  identity: Identity,
-  deps: ReplicaServicesDeps
-): ReplicaServices {
-  const onFault = (fault: Error): void =>
-    fault instanceof EntriesDamaged ? checks.losses.onEntriesDamaged(fault) : damaged.onFault(fault)
-  const log = openVerifiedLog(options, identity, deps.fatal)
-  const cache = openCache(options, deps, onFault, () => space.arrivingBytes)
-  const nodeReplicas = createNodeReplicas(options, deps, {
-    log,
-    snapshotsNeeded: (replica, to) => snapshots.request(replica, to),
-    cache,
-    onFault
-  })
-  const flusher = createFlusher(nodeReplicas, cache, options, deps)
-  const startRepairs = (): void => checks.repairs.start()
-  const core = { nodeReplicas, cache, flusher }
-  const damaged = new DamagedReplicas({ ...options, ...deps, ...core, startRepairs })
-  const parts = { ...core, damaged }
-  const snapshots: Snapshots = createSnapshots(parts, () => space, options, deps)
-  const transfers = { snapshots, incoming: createIncoming(parts, options, deps) }
-  const { self } = options.transport
-  const space: SpaceKeeper = new SpaceKeeper({ ...options, ...deps, ...parts, ...transfers, self })
-  const checks = createChecks({ ...parts, space, ...transfers }, options, deps)
-  const services = {
-    ...parts,
-    ...transfers,
-    ...checks,
-    log,
-    space,
-    scans: new Scans(nodeReplicas, cache),
-    backupReads: new BackupReads(),
-    savedChanges: new SavedRecentChanges({ ...options, nodeReplicas, map: deps.map })
+  /** Throws UnusableData, LogCorrupt, StoreNewer or DiskFault. */
+  constructor(deps: ReplicaServicesDeps) {
+    this.#deps = deps
+    this.log = openVerifiedLog(deps)
+    const cache = this.#openCache()
+    this.cache = cache
+    const nodeReplicas = this.#createNodeReplicas()
+    this.nodeReplicas = nodeReplicas
+    this.flusher = this.#createFlusher()
+    const { truncator } = this.flusher
+    const storage = { ...deps, nodeReplicas, cache, flusher: this.flusher }
+    const damaged = new DamagedReplicas({ ...storage, startRepairs: () => this.repairs.start() })
+    this.damaged = damaged
+    this.snapshots = this.#createSnapshots(storage)
+    this.incoming = new IncomingSnapshots({
+      ...storage,
+      owners: deps.localReplicas,
+      markDamaged: (log, { message, group }) => damaged.mark(log, message, [group]),
+      markDiscarded: (log) => damaged.markDiscarded(log),
+      sendReply: (node, parts) => deps.relays.send(node, parts)
+    })
+    this.space = new SpaceKeeper({ ...storage, snapshots: this.snapshots, incoming: this.incoming })
+    const verifier = new StateVerifier({ ...storage, onFault: this.#onFault })
+    this.verifier = verifier
+    this.consistencyCheck = new ConsistencyCheck(nodeReplicas, {
+      self: deps.self,
+      broadcast: deps.broadcastDigests,
+      onDamage: ({ group }, reason) => damaged.mark(group, reason)
+    })
+    const files = () => deps.files().concat(deps.keyFile ?? [])
+    this.scrubber = new Scrubber({
+      ...storage,
+      verifier,
+      truncator,
+      keyIndex: cache.keyIndex,
+      files
+    })
+    this.shrinkVerifier = new ShrinkVerifier({ ...storage, verifier, scrubber: this.scrubber })
+    const isBusy = (): boolean => deps.localReplicas().isBusy
+    this.erasure = new Erasure({ ...storage, isBusy })
+    this.repairs = new Repairs({
+      ...storage,
+      damaged,
+      verifier,
+      snapshots: this.snapshots,
+      onRowsRepaired: () => this.scrubber.startSoon(),
+      wantsSnapshot: (replica) => this.space.wantsSnapshot(replica),
+      arriving: () => this.incoming.groups,
+      isBusy
+    })
+    this.losses = new Losses({ ...storage, truncator })
+    this.entryExchange = new EntryExchange(storage)
+    this.scans = new Scans(nodeReplicas, cache)
+    this.savedChanges = new SavedRecentChanges(storage)
+    this.#sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, nodeReplicas))
+    const trimming = new HistoryTrimming(deps.map, this.space, (one) => this.erasure.holds(one))
+    this.#trimming = new Sweeper(trimming, nodeReplicas)
   }
-  return { ...services, tick: createTick(services, deps) }
-}
 
-function createTick(
-  services: Omit<ReplicaServices, 'tick'>,
-  { diskMonitor, map }: ReplicaServicesDeps
-): ReplicaServices['tick'] {
-  const { nodeReplicas, cache, flusher, space, snapshots, incoming, damaged, erasure } = services
-  const sweepers = SWEEP_JOBS.map((job) => new Sweeper(job, nodeReplicas))
-  const trimJob = new HistoryTrimming(map, space, (replica) => erasure.holds(replica))
-  const trimming = new Sweeper(trimJob, nodeReplicas)
-  return (now) => {
+  tick(now: number): void {
+    const { nodeReplicas, cache, flusher, incoming } = this
+    const { diskMonitor } = this.#deps
     diskMonitor.unflushedBytes = flusher.unflushedBytes - flusher.copyingBytes
     diskMonitor.budget.copyingBytes = flusher.copyingBytes
     diskMonitor.garbageBytes = cache.values.garbageBytes + cache.compactions.stale.bytes
     diskMonitor.budget.tick(flusher.count, (log) => nodeReplicas.getLog(log.group) === log)
     const { level } = diskMonitor
     cache.tick(now, level === 'ok' && incoming.needsSpace ? 'low' : level)
-    space.tick(now)
-    snapshots.tick(now)
+    this.space.tick(now)
+    this.snapshots.tick(now)
     incoming.tick(now)
-    damaged.tick()
-    tickChecks(services, now)
-    if (diskMonitor.level !== 'full') for (const sweeper of sweepers) sweeper.tick(now)
-    trimming.tick(now)
+    this.damaged.tick()
+    this.repairs.tick(now)
+    this.verifier.tick()
+    this.losses.tick()
+    this.entryExchange.tick()
+    this.scrubber.tick(now)
+    this.shrinkVerifier.tick()
+    this.erasure.tick(now)
+    if (diskMonitor.level !== 'full') for (const sweeper of this.#sweepers) sweeper.tick(now)
+    this.#trimming.tick(now)
   }
-}
 
-type Checks = Pick<
-  ReplicaServices,
-  | 'verifier'
-  | 'shrinkVerifier'
-  | 'consistencyCheck'
-  | 'scrubber'
-  | 'repairs'
-  | 'losses'
-  | 'entryExchange'
-  | 'erasure'
->
+  readonly #onFault = (fault: Error): void =>
+    fault instanceof EntriesDamaged
+      ? this.losses.onEntriesDamaged(fault)
+      : this.damaged.onFault(fault)
 
-function tickChecks(checks: Checks, now: number): void {
-  checks.repairs.tick(now)
-  checks.verifier.tick()
-  checks.losses.tick()
-  checks.entryExchange.tick()
-  checks.scrubber.tick(now)
-  checks.shrinkVerifier.tick()
-  checks.erasure.tick(now)
-}
-
-function createChecks(
-  parts: ReplicaStorage & Pick<ReplicaServices, 'damaged' | 'space' | 'snapshots' | 'incoming'>,
-  options: NodeDeps,
-  deps: ReplicaServicesDeps
-): Checks {
-  const { nodeReplicas, cache, flusher, damaged, incoming } = parts
-  const { self } = options.transport
-  const onFault = (fault: Error): void => damaged.onFault(fault)
-  const verifier = new StateVerifier({ ...options, ...deps, cache, onFault })
-  const consistencyCheck = new ConsistencyCheck(nodeReplicas, {
-    self,
-    broadcast: deps.broadcastDigests,
-    onDamage: ({ group }, reason) => damaged.mark(group, reason)
-  })
-  const { truncator } = flusher
-  const files = () => deps.files().concat(options.keyFile ?? [])
-  const { keyIndex } = cache
-  const scrubber = new Scrubber({ ...options, nodeReplicas, verifier, truncator, keyIndex, files })
-  const verifiers = { nodeReplicas, verifier, scrubber }
-  const shrinkVerifier = new ShrinkVerifier({ ...options, ...verifiers, self, map: deps.map })
-  const isBusy = (): boolean => deps.localReplicas().isBusy
-  const erasure = new Erasure({ ...options, ...parts, map: deps.map, isBusy })
-  const repairs = new Repairs({
-    ...options,
-    ...deps,
-    ...parts,
-    verifier,
-    onRowsRepaired: () => scrubber.startSoon(),
-    wantsSnapshot: (replica) => parts.space.wantsSnapshot(replica),
-    arriving: () => incoming.groups,
-    isBusy
-  })
-  const losses = new Losses({ ...options, ...deps, self, nodeReplicas, truncator })
-  const entryExchange = new EntryExchange({ ...options, ...deps, nodeReplicas, flusher })
-  const repairers = { repairs, losses, entryExchange }
-  return { verifier, shrinkVerifier, consistencyCheck, scrubber, ...repairers, erasure }
-}
-
-function createFlusher(
-  nodeReplicas: NodeReplicas,
-  cache: WriteBackCache,
-  { clock, limits }: NodeDeps,
-  deps: ReplicaServicesDeps
-): Flusher {
-  return new Flusher(nodeReplicas, cache, {
-    ...limits,
-    clock,
-    fatal: deps.fatal,
-    isLinked: (node) => deps.relays.isConnected(node),
-    hasIntactCopy: (node, log) => deps.copyOn(node, log) === 'current',
-    nodeRecords: new NodeRecords({ ...deps, clock, log: nodeReplicas.log }),
-    stateBytes: () => cache.storedBytes,
-    onFlushed: () => deps.localReplicas().settle()
-  })
-}
-
-function createNodeReplicas(
-  { transport, clock, timers, limits, observer }: NodeDeps,
-  deps: ReplicaServicesDeps,
-  parts: Pick<NodeReplicasOptions, 'log' | 'snapshotsNeeded' | 'onFault'> & {
-    cache: WriteBackCache
+  #openCache(): WriteBackCache {
+    const { store, valueDisk, limits, random, diskMonitor, versions } = this.#deps
+    const usableBytes = (): number => {
+      diskMonitor.measure()
+      return diskMonitor.stateUsableBytes
+    }
+    return new WriteBackCache(store, {
+      onFault: this.#onFault,
+      space: {
+        usableBytes,
+        expectedBytes: () => this.space.arrivingBytes,
+        lowBytes: limits.diskLowBytes,
+        fullBytes: limits.diskFullBytes,
+        marginBytes: () => diskMonitor.marginBytes,
+        reserve: {
+          bytes: () => diskMonitor.stateReserveBytes,
+          releaseFor: (bytes) => diskMonitor.fits(bytes)
+        }
+      },
+      valueDisk,
+      valueLimits: limits,
+      rowMemoryLimits: limits,
+      isIntact: isIntactRow,
+      keyFilterMisses: limits.keyFilterMisses,
+      directoryBytes: limits.directoryBytes,
+      hashSeed: random.fork('cache').below(2 ** 32),
+      version: versions.own
+    })
   }
-): NodeReplicas {
-  return new NodeReplicas({
-    ...parts,
-    locationBytes: () => parts.cache.values.locationBytes,
-    self: transport.self,
-    clock,
-    trusted: deps.time,
-    timers,
-    diskSpace: deps.diskMonitor,
-    map: deps.map,
-    links: deps.links,
-    outbox: new MessageBatcher(deps.relays, deps.bootNonce),
-    fatal: deps.fatal,
-    logListener: deps.localReplicas,
-    observer,
-    admitQueued: deps.startQueued,
-    transactions: deps.transactions,
-    limits,
-    onElected: deps.onLeadership,
-    checkCommand: (command) => {
-      const { operation } = command
-      const isChange = operation.type === 'change-cluster'
-      const outdated = deps.versions.rejectionReason(command)
-      return outdated ?? (isChange ? deps.checkChange(operation.change) : undefined)
-    },
-    clusterVersion: () => deps.versions.cluster
-  })
+
+  #createNodeReplicas(): NodeReplicas {
+    const deps = this.#deps
+    return new NodeReplicas({
+      ...deps,
+      log: this.log,
+      cache: this.cache,
+      trusted: deps.time,
+      diskSpace: deps.diskMonitor,
+      outbox: new MessageBatcher(deps.relays, deps.bootNonce),
+      logListener: deps.localReplicas,
+      onFault: this.#onFault,
+      snapshotsNeeded: (replica, to) => this.snapshots.request(replica, to),
+      locationBytes: () => this.cache.values.locationBytes,
+      checkCommand: (command) => {
+        const { operation } = command
+        const isChange = operation.type === 'change-cluster'
+        const outdated = deps.versions.rejectionReason(command)
+        return outdated ?? (isChange ? deps.checkChange(operation.change) : undefined)
+      },
+      clusterVersion: () => deps.versions.cluster
+    })
+  }
+
+  #createFlusher(): Flusher {
+    const deps = this.#deps
+    return new Flusher(this.nodeReplicas, this.cache, {
+      ...deps,
+      ...deps.limits,
+      isLinked: (node) => deps.relays.isConnected(node),
+      hasIntactCopy: (node, log) => deps.copyOn(node, log) === 'current',
+      nodeRecords: new NodeRecords({ ...deps, log: this.log }),
+      stateBytes: () => this.cache.storedBytes,
+      onFlushed: () => deps.localReplicas().settle()
+    })
+  }
+
+  #createSnapshots(storage: ReplicaServicesDeps & ReplicaStorage): Snapshots {
+    const { relays, map, reportOf } = storage
+    return new Snapshots({
+      ...storage,
+      rateSetting: () => map()?.settings.moveBytesPerSecond ?? SETTINGS.moveBytesPerSecond.default,
+      loggedBytes: () => this.log.bytesWritten,
+      send: (node, frame) => relays.sendBulk(node, frame),
+      sendOrder: (node, frame) => relays.send(node, frame),
+      // A node whose disk hangs may keep replying, and would hold its transfers for ever.
+      isLinked: (node) => relays.isConnected(node) && !reportOf(node)?.isStalled,
+      indexMinFor: (log, node) => this.space.voterLimits.snapshotIndexMin(log, node),
+      onReadFault: this.#onFault
+    })
+  }
 }
 
 /** Throws if the log has lost its end, or everything. */
-function openVerifiedLog(
-  { disk, store, limits }: NodeDeps,
-  identity: Identity,
-  onFault: (fault: Error) => void
-): NodeLog {
+function openVerifiedLog({
+  disk,
+  store,
+  limits,
+  identity,
+  fatal: onFault
+}: ReplicaServicesDeps): NodeLog {
   const [syncedSequence = 0] = readRecord(store, LOG_END_KEY, 1) ?? []
   const log = openLog(disk, { segmentBytes: limits.segmentBytes, syncedSequence, onFault })
   if (identity.logBorn && log.groups().length === 0)
     throw new UnusableData(`the log is missing from the data directory. ${KEEP_DIRECTORY}`)
   return log
-}
-
-function createIncoming(
-  { damaged, ...storage }: ReplicaStorage & Pick<ReplicaServices, 'damaged'>,
-  { stateLimits }: NodeDeps,
-  { fatal, relays, isClosed, localReplicas, copyOn }: ReplicaServicesDeps
-): IncomingSnapshots {
-  return new IncomingSnapshots({
-    ...storage,
-    owners: localReplicas,
-    copyOn,
-    markDiscarded: (log) => damaged.markDiscarded(log),
-    sendReply: (node, parts) => relays.send(node, parts),
-    openStates: (group, done) => {
-      let hasFailed = false
-      const onFault = (fault: Error): void => {
-        if (hasFailed) return
-        hasFailed = true
-        if (!(fault instanceof StateDamaged)) return fatal(fault)
-        damaged.mark(group, fault.message, [fault.group])
-        if (!isClosed()) done()
-      }
-      const isOver = (): boolean => hasFailed || isClosed()
-      openStates({ ...storage, stateLimits, fatal: onFault, isClosed: isOver }, group, done)
-    },
-    fatal
-  })
-}
-
-function createSnapshots(
-  parts: Pick<ReplicaServices, 'nodeReplicas' | 'cache' | 'flusher' | 'damaged'>,
-  space: () => SpaceKeeper,
-  { clock, timers, limits, transport }: NodeDeps,
-  { relays, map, copyOn, isCurrent, reportOf, areRequestsSlowed }: ReplicaServicesDeps
-): Snapshots {
-  return new Snapshots({
-    ...parts,
-    self: transport.self,
-    clock,
-    timers,
-    limits,
-    map,
-    copyOn,
-    isCurrent,
-    reportOf,
-    areRequestsSlowed,
-    rateSetting: () => map()?.settings.moveBytesPerSecond ?? SETTINGS.moveBytesPerSecond.default,
-    loggedBytes: () => parts.nodeReplicas.log.bytesWritten,
-    send: (node, frame) => relays.sendBulk(node, frame),
-    sendOrder: (node, frame) => relays.send(node, frame),
-    // A node whose disk hangs may keep replying, and would hold its transfers for ever.
-    isLinked: (node) => relays.isConnected(node) && !reportOf(node)?.isStalled,
-    indexMinFor: (log, node) => space().voterLimits.snapshotIndexMin(log, node),
-    onReadFault: (fault) => parts.damaged.onFault(fault)
-  })
 }

@@ -1,4 +1,3 @@
-import { panic } from '../../base/platform/assert.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { decodeCommand, operationTypeOf } from '../../base/protocol/commands/command.ts'
 import { groupsOf } from '../../base/protocol/commands/operations.ts'
@@ -6,14 +5,12 @@ import { type GroupId, groupName, type LogId } from '../../base/protocol/ids.ts'
 import { termAt } from '../local-replicas/open-replicas.ts'
 import { encodeConfiguration } from '../raft/codec.ts'
 import type { Entry, Index } from '../raft/types.ts'
-import { initializeStates } from '../replication/stored-states.ts'
+import { emptyState, initializeStates } from '../replication/stored-states.ts'
 import { UnusableData } from '../runtime/unusable-data.ts'
 import { clusterVersionIn, commandsByGroup } from '../state/log/log-entry.ts'
 import { LogState } from '../state/log-state.ts'
 import { StateDamaged } from '../state/rows/damage.ts'
-import type { Table } from '../state/rows/rows.ts'
-import { loadSavedState } from '../state/saved-state/meta.ts'
-import { StateMachine } from '../state/state-machine.ts'
+import type { StateMachine } from '../state/state-machine.ts'
 import type { RecoveredGroup } from '../storage/log/log.ts'
 import { Decisions, type SurvivingGroups } from '../two-phase-commit/recovery.ts'
 import { bootstrapMapOn, type StoredReplica } from './recovery-source.ts'
@@ -21,7 +18,6 @@ import { bootstrapMapOn, type StoredReplica } from './recovery-source.ts'
 const SPANS_PARTITIONS = new Set<unknown>(['transact', 'prepare-round', 'decide-round'])
 
 const READ_BYTES = 1024 * 1024
-const NO_ROWS: Table = { get: () => undefined, set: () => panic('a lost host was written') }
 
 export interface SurvivingPartition extends StoredReplica {
   readonly state: StateMachine
@@ -167,8 +163,7 @@ function statesOf(
   if (layout === undefined || layout.applied.index < start.snapshot.index) return undefined
   const [, configuration = start.snapshot.configuration] =
     start.configurations.findLast(([index]) => index <= layout.applied.index) ?? []
-  const saved = loadSavedState(undefined, { sessions: [], transactions: [], locks: [] })
-  const empty = new StateMachine({ group: log, table: NO_ROWS }, saved)
+  const empty = emptyState(log)
   empty.begin(layout.applied, encodeConfiguration(configuration))
   empty.role = layout
   const states = withGuests(empty, guests)

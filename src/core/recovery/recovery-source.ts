@@ -1,6 +1,6 @@
 import type { Coroutine } from '../../base/platform/coroutine.ts'
-import type { Disk, DiskFault } from '../../base/platform/disk.ts'
-import type { StateStore } from '../../base/platform/state-store.ts'
+import { awaitDisk, type Disk } from '../../base/platform/disk.ts'
+import type { PageEntry, StateStore } from '../../base/platform/state-store.ts'
 import { unlessMalformed } from '../../base/protocol/bytes.ts'
 import { type ClusterMap, decodeClusterMap } from '../../base/protocol/cluster/map.ts'
 import { type GroupId, type LogId, SYSTEM_GROUP } from '../../base/protocol/ids.ts'
@@ -305,23 +305,14 @@ export function* repairFrom(
 }
 
 /** Copies the replica's rows into `target`, replacing any rows of that group. */
-export function copyRows(
-  { cache, group }: StoredReplica,
-  target: WriteBackCache,
-  done: (fault: DiskFault | undefined) => void
-): void {
+export function* copyRows({ cache, group }: StoredReplica, target: WriteBackCache): Coroutine {
   const view = cache.snapshot(group)
   const writer = target.receive(group)
-  const end = (fault: DiskFault | undefined): void => {
-    view.release()
-    done(fault)
+  for (;;) {
+    const rows = yield* awaitDisk<readonly PageEntry[]>((done) => view.next(COPIED_ROWS_MAX, done))
+    if (rows.length === 0) break
+    yield* awaitDisk((done) => writer.put(rows, done))
   }
-  const copyNext = (): void => {
-    view.next(COPIED_ROWS_MAX, (fault, rows) => {
-      if (fault !== undefined) end(fault)
-      else if (rows.length === 0) writer.finish([], end)
-      else writer.put(rows, (failed) => (failed ? end(failed) : copyNext()))
-    })
-  }
-  copyNext()
+  view.release()
+  yield* awaitDisk((done) => writer.finish([], done))
 }

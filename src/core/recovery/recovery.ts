@@ -1,6 +1,6 @@
 import { assert } from '../../base/platform/assert.ts'
-import { type Coroutine, runCoroutine, suspend } from '../../base/platform/coroutine.ts'
-import type { Disk, DiskFault } from '../../base/platform/disk.ts'
+import { type Coroutine, spawn, suspend } from '../../base/platform/coroutine.ts'
+import { awaitDisk, type Disk } from '../../base/platform/disk.ts'
 import { errorMessage, isError } from '../../base/platform/errors.ts'
 import type { Random } from '../../base/platform/random.ts'
 import type { StateWrite } from '../../base/platform/state-store.ts'
@@ -121,8 +121,6 @@ interface Survivor extends StoredReplica {
   readonly origins: readonly string[]
 }
 
-type Done = (result: Recovery | Error) => void
-
 /**
  * Builds a single-node cluster from the surviving disks of a cluster that has permanently lost its
  * majority. Calls `done` once the result is durable, or with UnusableData, LogCorrupt or DiskFault.
@@ -131,7 +129,7 @@ type Done = (result: Recovery | Error) => void
  * The whole log is applied, because an acknowledged write may come after the last entry that this
  * node knows to be committed.
  */
-export function recoverCluster(deps: RecoveryDeps, done: Done): void {
+export function recoverCluster(deps: RecoveryDeps, done: (result: Recovery | Error) => void): void {
   const guard = new FaultGuard(done)
   const fatal = (fault: Error): void => {
     guard.run(() => {
@@ -148,13 +146,12 @@ export function recoverCluster(deps: RecoveryDeps, done: Done): void {
   const siblings = (deps.siblings ?? []).map(guarded)
   guard.run(() => {
     const recovery = new ClusterRecovery({ ...deps, ...guarded(deps), siblings, target }, fatal)
-    runCoroutine(recovery.run(done))
+    spawn(recovery.run(), done)
   })
 }
 
 class ClusterRecovery {
   readonly #deps: RecoveryDeps
-  readonly #fatal: (fault: Error) => void
   readonly #identity: Identity
   readonly #cache: WriteBackCache
   readonly #sources: readonly RecoverySource[]
@@ -167,7 +164,6 @@ class ClusterRecovery {
   constructor(deps: RecoveryDeps, fatal: (fault: Error) => void) {
     const own = openSource(deps, fatal)
     this.#deps = deps
-    this.#fatal = fatal
     this.#identity = own.identity
     this.#cache = own.cache
     this.#sources = [own, ...openOtherSources(own, deps.siblings ?? [], fatal)]
@@ -175,12 +171,14 @@ class ClusterRecovery {
     this.#replicas = replicasOf(this.#map, this.#sources)
   }
 
-  *run(done: Done): Coroutine {
+  *run(): Coroutine<Recovery> {
     for (const { group } of this.#map.placements) {
       const lost = yield* this.#takeBestReplica(group)
-      if (lost !== undefined) yield* suspend((next) => this.#resetGroup(group, lost, next))
+      if (lost !== undefined) yield* this.#resetGroup(group, lost)
     }
-    this.#replay(done)
+    const replay = new LogReplay([...this.#survivors.values()])
+    while (replay.step()) if (this.#cache.dirtyBytes > UNFLUSHED_BYTES_MAX) yield* this.#flush()
+    return yield* this.#resolve(replay)
   }
 
   /** Returns the reason if no replica of the group is usable. */
@@ -226,8 +224,7 @@ class ClusterRecovery {
   /** Copies the replica of another node into the new store. */
   *#copy(replica: StoredReplica): Coroutine<StateMachine> {
     const cache = this.#cache
-    const fault = yield* suspend<DiskFault | undefined>((done) => copyRows(replica, cache, done))
-    if (fault !== undefined) throw fault
+    yield* copyRows(replica, cache)
     const state = yield* this.#open({ ...replica, cache })
     if (typeof state !== 'string') return state
     throw new UnusableData(`cannot copy ${groupName(replica.group)}: ${state}`)
@@ -235,14 +232,9 @@ class ClusterRecovery {
 
   /** Returns the reason if the replica is unusable. A read error aborts the whole recovery. */
   *#open({ group, log, cache }: StoredReplica): Coroutine<StateMachine | string> {
-    const state = yield* suspend<StateMachine | Error>((done) => {
-      const deps = { cache, fatal: done }
-      verifyState(deps, group, (damage) =>
-        damage === undefined ? this.#openState(group, done, deps) : done(damage)
-      )
-    })
+    const state =
+      (yield* verifyState(cache, group)) ?? (yield* openState({ ...this.#deps, cache }, group))
     if (state instanceof StateDamaged) return `its state on this disk is damaged (${state.reason})`
-    if (isError(state)) throw state
     const { index } = state.applied
     const from = log?.start.snapshot.index ?? 0
     const position = typeof state.role === 'object' ? state.role.applied.index : index
@@ -251,32 +243,13 @@ class ClusterRecovery {
     return state.role !== 'guest' && position < from ? STATE_TOO_OLD : state
   }
 
-  #openState(
-    group: GroupId,
-    onOpened: (state: StateMachine) => void,
-    deps = { cache: this.#cache, fatal: this.#fatal }
-  ): void {
-    const { stateLimits } = this.#deps
-    openState({ ...deps, stateLimits, isClosed: () => false }, group, onOpened)
-  }
-
-  #resetGroup(group: GroupId, reason: string, done: () => void): void {
-    const open = (): void => {
-      this.#openState(group, (state) => {
-        this.#empty.set(group, state)
-        this.#addResult(group, {
-          lost: reason,
-          isOutdated: false,
-          keys: 0,
-          committed: 0,
-          applied: 0,
-          time: 0
-        })
-        done()
-      })
-    }
-    if (!this.#cache.isStored(group)) open()
-    else this.#cache.drop([group], (fault) => (fault === undefined ? open() : this.#fatal(fault)))
+  *#resetGroup(group: GroupId, lost: string): Coroutine {
+    const cache = this.#cache
+    if (cache.isStored(group)) yield* awaitDisk((done) => cache.drop([group], done))
+    const state = yield* openState({ ...this.#deps, cache }, group)
+    if (isError(state)) throw state
+    this.#empty.set(group, state)
+    this.#addResult(group, { lost, isOutdated: false, keys: 0, committed: 0, applied: 0, time: 0 })
   }
 
   #addResult(group: GroupId, result: Omit<RecoveredPartition, 'partition' | 'differed'>): void {
@@ -286,18 +259,7 @@ class ClusterRecovery {
     this.#partitions.push({ partition, differed, ...(dropped && { dropped }), ...result })
   }
 
-  #replay(done: Done): void {
-    const replay = new LogReplay([...this.#survivors.values()])
-    const next = (): void => {
-      while (this.#cache.dirtyBytes <= UNFLUSHED_BYTES_MAX) {
-        if (!replay.step()) return this.#resolve(replay, done)
-      }
-      this.#flush(next)
-    }
-    next()
-  }
-
-  #resolve(replay: LogReplay, done: Done): void {
+  *#resolve(replay: LogReplay): Coroutine<Recovery> {
     for (const [group, survivor] of this.#survivors) {
       const { state, committed } = survivor
       // The keys of a chunked write must be counted.
@@ -325,9 +287,8 @@ class ClusterRecovery {
     const latest = { ...this.#map, clusterVersion }
     const map = singleNodeMap(latest, node, hex(this.#deps.random.bytes(16)))
     this.#partitions.sort((a, b) => a.partition - b.partition)
-    this.#restart(map, node, () =>
-      done({ ...this.#describeDisks(), before, map, partitions: this.#partitions, transactions })
-    )
+    yield* this.#restart(map, node)
+    return { ...this.#describeDisks(), before, map, partitions: this.#partitions, transactions }
   }
 
   #describeDisks(): Pick<Recovery, 'disks' | 'absent'> {
@@ -380,7 +341,7 @@ class ClusterRecovery {
    * Writes the new cluster to disk. The log comes before the state, because a state without a log
    * looks like data loss.
    */
-  #restart(map: ClusterMap, { id: nodeId, storeId }: NodeRecord, done: () => void): void {
+  *#restart(map: ClusterMap, { id: nodeId, storeId }: NodeRecord): Coroutine {
     const { target } = this.#deps
     const log = openLog(target)
     const start = this.#startPosition()
@@ -398,33 +359,20 @@ class ClusterRecovery {
     }
     const { clusterId } = map
     const identity = { nodeId, storeId, clusterId, bootCount: 0, logBorn: true, damaged: [] }
-    const onFlushed = (): void => {
-      saveMap(target, map)
-      saveIdentity(target, identity)
-      markClusterVersion(target, map)
-      log.close(() => closeAll(this.#sources, done))
-    }
-    log.commit((fault) => {
-      const logEnd = recordWrite(LOG_END_KEY, [log.durableSequence])
-      if (fault === undefined) this.#flush(onFlushed, [logEnd])
-      else this.#fatal(fault)
-    })
+    yield* awaitDisk((done) => log.commit(done))
+    yield* this.#flush([recordWrite(LOG_END_KEY, [log.durableSequence])])
+    saveMap(target, map)
+    saveIdentity(target, identity)
+    markClusterVersion(target, map)
+    yield* suspend((done) => log.close(done))
+    for (const { cache } of this.#sources) yield* suspend((done) => cache.close(done))
   }
 
-  #flush(done: () => void, records: readonly StateWrite[] = []): void {
+  #flush(records: readonly StateWrite[] = []): Coroutine {
     for (const { state } of this.#survivors.values()) state.prepareFlush()
     for (const state of this.#empty.values()) state.prepareFlush()
-    const onWritten = (fault: DiskFault | undefined): void => {
-      if (fault === undefined) done()
-      else this.#fatal(fault)
-    }
-    this.#cache.flush(onWritten, records)
+    return awaitDisk((done) => this.#cache.flush(done, records))
   }
-}
-
-function closeAll([source, ...rest]: readonly RecoverySource[], done: () => void): void {
-  if (source === undefined) done()
-  else source.cache.close(() => closeAll(rest, done))
 }
 
 function singleNodeMap(before: ClusterMap, node: NodeRecord, clusterId: ClusterId): ClusterMap {

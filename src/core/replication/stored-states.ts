@@ -1,3 +1,6 @@
+import { panic } from '../../base/platform/assert.ts'
+import { type Coroutine, inParallel } from '../../base/platform/coroutine.ts'
+import { awaitDisk } from '../../base/platform/disk.ts'
 import { isError } from '../../base/platform/errors.ts'
 import { Malformed } from '../../base/protocol/bytes.ts'
 import { placementOf } from '../../base/protocol/cluster/log-placement.ts'
@@ -26,98 +29,78 @@ const CONCURRENT_OPENS_MAX = 8
 
 export interface StateDeps {
   readonly cache: WriteBackCache
-  readonly stateLimits: Partial<StateLimits> | undefined
-  /** May be called several times, also with StateDamaged. */
-  readonly fatal: (fault: Error) => void
-  readonly isClosed: () => boolean
+  readonly stateLimits?: Partial<StateLimits> | undefined
 }
 
-type OpenPartition = (group: GroupId, done: (state: StateMachine) => void) => void
+/** Damage is returned, because it concerns only one log. Any other fault is thrown. */
+export type Opening<T> = Coroutine<T | StateDamaged>
+
+export type OpenPartition = (group: GroupId) => Opening<StateMachine>
 
 /** Opens the guests that the layout of `host` lists. */
-export function openGuests(
-  host: StateMachine,
-  open: OpenPartition,
-  fatal: (fault: Error) => void,
-  done: (states: LogState) => void
-): void {
+export function* openGuests(host: StateMachine, open: OpenPartition): Opening<LogState> {
   const { role } = host
   const groups = typeof role === 'object' ? role.guests.map(({ group }) => group) : []
-  openEach(groups, open, (guests) => {
-    const states = unlessMalformed(host.group, () => new LogState(host, guests))
-    if (isError(states)) fatal(states)
-    else done(states)
-  })
+  const guests = yield* openEach(groups, open)
+  return isError(guests) ? guests : unlessMalformed(host.group, () => new LogState(host, guests))
 }
 
-export function openEach(
+export function* openEach(
   groups: readonly GroupId[],
-  open: OpenPartition,
-  done: (states: readonly StateMachine[]) => void
-): void {
+  open: OpenPartition
+): Opening<StateMachine[]> {
   const states: StateMachine[] = []
-  let [next, remaining] = [0, groups.length]
-  const openNext = (): void => {
-    const at = next++
-    if (at >= groups.length) return
-    open(groups[at] as GroupId, (state) => {
-      states[at] = state
-      if (--remaining === 0) done(states)
-      else openNext()
-    })
-  }
-  if (remaining === 0) done(states)
-  for (let i = 0; i < CONCURRENT_OPENS_MAX; i++) openNext()
-}
-
-export function openStates(
-  deps: StateDeps,
-  group: GroupId,
-  done: (states: LogState) => void
-): void {
-  const open: OpenPartition = (one, opened) => openState(deps, one, opened)
-  open(group, (host) => openGuests(host, open, deps.fatal, done))
-}
-
-export function openState(
-  deps: StateDeps,
-  group: GroupId,
-  done: (state: StateMachine) => void
-): void {
-  const options = { group, table: deps.cache.table(group), limits: deps.stateLimits }
-  const scan = (prefix: Uint8Array, next: (rows: readonly Row[]) => void): void => {
-    deps.cache.scan(group, prefix, (fault, rows) => {
-      if (deps.isClosed()) return
-      if (fault === undefined) next(rows)
-      else deps.fatal(fault)
-    })
-  }
-  scan(SESSION_PREFIX, (sessions) => {
-    scan(TRANSACTION_PREFIX, (transactions) => {
-      scan(LOCK_PREFIX, (locks) => {
-        const state = unlessMalformed(group, () => {
-          const saved = loadSavedState(options.table.get(META_KEY), {
-            sessions,
-            transactions,
-            locks
-          })
-          return new StateMachine(options, saved)
-        })
-        if (isError(state)) deps.fatal(state)
-        else done(state)
-      })
-    })
+  const damage = yield* inParallel(groups, CONCURRENT_OPENS_MAX, open, (state, at) => {
+    if (isError(state)) return state
+    states[at] = state
+    return undefined
   })
+  return damage ?? states
+}
+
+export function* openStates(deps: StateDeps, group: GroupId): Opening<LogState> {
+  const host = yield* openState(deps, group)
+  return isError(host) ? host : yield* openGuests(host, (guest) => openState(deps, guest))
+}
+
+export function* openState(
+  { cache, stateLimits }: StateDeps,
+  group: GroupId
+): Opening<StateMachine> {
+  const table = cache.table(group)
+  const scan = (prefix: Uint8Array) =>
+    awaitDisk<readonly Row[]>((done) => cache.scan(group, prefix, done))
+  try {
+    const sessions = yield* scan(SESSION_PREFIX)
+    const transactions = yield* scan(TRANSACTION_PREFIX)
+    const locks = yield* scan(LOCK_PREFIX)
+    const saved = loadSavedState(table.get(META_KEY), { sessions, transactions, locks })
+    return new StateMachine({ group, table, limits: stateLimits }, saved)
+  } catch (error) {
+    return asDamage(group, error)
+  }
+}
+
+/** A state without rows, for a partition whose own rows are damaged or lost. It must not write. */
+export function emptyState(group: GroupId, limits?: Partial<StateLimits>): StateMachine {
+  const table = { get: () => undefined, set: () => panic('a state without rows was written') }
+  const saved = loadSavedState(undefined, { sessions: [], transactions: [], locks: [] })
+  return new StateMachine({ group, table, limits }, saved)
 }
 
 function unlessMalformed<T>(group: GroupId, read: () => T): T | StateDamaged {
   try {
     return read()
   } catch (error) {
-    if (error instanceof StateDamaged) return error
-    if (!(error instanceof Malformed)) throw error
-    return new StateDamaged(group, error.message)
+    return asDamage(group, error)
   }
+}
+
+/** Throws `error` unless it shows damage. */
+function asDamage(group: GroupId, error: unknown): StateDamaged {
+  if (error instanceof StateDamaged) return error
+  if (error instanceof Malformed) return new StateDamaged(group, error.message)
+  throw error
 }
 
 /** Returns undefined if the partition has no readable meta record. */

@@ -1,4 +1,6 @@
 import { join } from 'node:path'
+import { spawn } from '../../../src/base/platform/coroutine.ts'
+import { isError } from '../../../src/base/platform/errors.ts'
 import { OLD_STORES } from '../../../src/core/migration/stores/old-stores.ts'
 import { LogReplay } from '../../../src/core/recovery/log-replay.ts'
 import { openSource, replicasOf } from '../../../src/core/recovery/recovery-source.ts'
@@ -25,9 +27,11 @@ export async function replay(name: string): Promise<Replay> {
   const [disk, valueDisk] = [openFiles(join(name, 'log')), openFiles(join(name, 'state'))]
   const store = await openSafeLevel(join(name, 'state'), { migration: OLD_STORES })
   const source = openSource({ name, disk, store, valueDisk }, fatal)
-  const deps = { cache: source.cache, fatal, stateLimits: undefined, isClosed: () => false }
   const replicas = [...replicasOf(source.map, [source]).values()].flat().map(async (replica) => {
-    const state = await new Promise<StateMachine>((done) => openState(deps, replica.group, done))
+    const state = await new Promise<StateMachine | Error>((done) =>
+      spawn(openState(source, replica.group), done)
+    )
+    if (isError(state)) throw state
     return { ...replica, state }
   })
   const logs = new LogReplay(await Promise.all(replicas))

@@ -1,5 +1,8 @@
 import { unreachable } from '../../../base/platform/assert.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
+import { type Coroutine, runCoroutine } from '../../../base/platform/coroutine.ts'
+import { awaitDisk } from '../../../base/platform/disk.ts'
+import { isError } from '../../../base/platform/errors.ts'
 import { sumOf } from '../../../base/platform/sum.ts'
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import type { GroupId, LogId, NodeId } from '../../../base/protocol/ids.ts'
@@ -8,11 +11,12 @@ import { SNAPSHOT_REPLY } from '../../../base/protocol/links/node-messages.ts'
 import { ABSENT_MS } from '../../../base/protocol/timing.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type { Index } from '../../raft/types.ts'
-import type { LogState } from '../../state/log-state.ts'
+import type { StateDamaged } from '../../state/rows/damage.ts'
 import type { WriteBackCache } from '../../storage/write-back-cache.ts'
 import type { LogReplica } from '../log/log-replica.ts'
 import type { Flusher } from '../maintenance/flusher.ts'
 import type { NodeReplicas } from '../node-replicas.ts'
+import { openStates, type StateDeps } from '../stored-states.ts'
 import { decodeManifest, type Manifest } from './manifest.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
 import { DISCONNECTED_MS_MAX } from './snapshot-sender.ts'
@@ -71,14 +75,14 @@ export interface PartitionOwners {
   settle(): void
 }
 
-interface IncomingDeps extends SnapshotSpaceDeps {
+interface IncomingDeps extends SnapshotSpaceDeps, Pick<StateDeps, 'stateLimits'> {
   readonly nodeReplicas: NodeReplicas
   readonly cache: WriteBackCache
   readonly flusher: Flusher
   readonly owners: () => PartitionOwners
   readonly sendReply: (node: NodeId, parts: readonly Uint8Array[]) => void
-  /** If a state is damaged, marks the replica and calls `done` without states. */
-  readonly openStates: (group: LogId, done: (states?: LogState) => void) => void
+  /** Takes the replica of `log` out of service, because a state that it has received is damaged. */
+  readonly markDamaged: (log: LogId, damage: StateDamaged) => void
   /** Takes a replica out of service until a snapshot replaces its state, also across restarts. */
   readonly markDiscarded: (log: LogReplica) => void
   readonly fatal: (fault: Error) => void
@@ -187,7 +191,7 @@ export class IncomingSnapshots {
       case 'wait':
         return
       case 'discard':
-        return this.#discard(transfer)
+        return this.#run(this.#discard(transfer))
       case 'verify':
         probe('replication: a snapshot is verified without being stored')
         return receiver.skipWrites()
@@ -202,8 +206,8 @@ export class IncomingSnapshots {
   }
 
   /** The mark is durable first. Otherwise a restart would take the missing state for lost data. */
-  #discard({ log, manifest }: Offer): void {
-    const { cache, owners, markDiscarded, fatal } = this.#deps
+  *#discard({ log, manifest }: Offer): Coroutine {
+    const { cache, owners, markDiscarded } = this.#deps
     probe('replication: a state is discarded to make room for a snapshot')
     this.#nodeReplicas.observer?.onEvent(log, 'discard')
     owners().settle()
@@ -212,18 +216,17 @@ export class IncomingSnapshots {
     // A replica that was damaged when it opened does not know its guests.
     const unheld = manifest.groups.filter((group) => this.#nodeReplicas.logOf(group) === undefined)
     this.#discarding.add(log.group)
-    this.#afterLogSync(() =>
-      cache.drop([...log.states.groups, ...unheld], (fault) =>
-        fault ? fatal(fault) : this.#discarding.delete(log.group)
-      )
-    )
+    yield* this.#syncLog()
+    yield* awaitDisk((done) => cache.drop([...log.states.groups, ...unheld], done))
+    this.#discarding.delete(log.group)
   }
 
-  #afterLogSync(next: () => void): void {
-    this.#nodeReplicas.log.commit((fault) => {
-      if (fault !== undefined) this.#deps.fatal(fault)
-      else if (!this.#nodeReplicas.isStopped) next()
-    })
+  #run(coroutine: Coroutine): void {
+    runCoroutine(coroutine, () => this.#nodeReplicas.isStopped)
+  }
+
+  #syncLog(): Coroutine {
+    return awaitDisk((done) => this.#nodeReplicas.log.commit(done))
   }
 
   /**
@@ -313,7 +316,7 @@ export class IncomingSnapshots {
         takeSpace: (bytes) =>
           !this.#discarding.has(log.group) && space.take(bytes, this.#writingBytes),
         acknowledge: (next) => this.#reply(node, chunk, 'more', next),
-        onComplete: () => this.#install(node, log, receiver),
+        onComplete: () => this.#run(this.#install(node, log, receiver)),
         onVerified: () => {
           this.#findings.set(log.group, space.verified(this.#nodeReplicas.clock.monotonic()))
           refuse()
@@ -374,7 +377,7 @@ export class IncomingSnapshots {
     this.#deps.flusher.truncator.unpin(incomingPin(group))
   }
 
-  #install(node: NodeId, log: LogReplica, receiver: SnapshotReceiver): void {
+  *#install(node: NodeId, log: LogReplica, receiver: SnapshotReceiver): Coroutine {
     const { first, manifest } = receiver
     const isUseful = this.#nodeReplicas.getLog(log.group) === log && canUse(log, manifest.index)
     if (!isUseful || !this.#mayReplace(node, log, first, manifest)) {
@@ -398,39 +401,31 @@ export class IncomingSnapshots {
     const kept = new Set(manifest.groups)
     const dropped = replaced.filter((group) => !kept.has(group))
     // Sync the log first: if startup finds a group only in the store, it reports the log as lost.
-    this.#afterLogSync(() =>
-      receiver.finish(dropped, (fault) =>
-        fault ? this.#deps.fatal(fault) : this.#onSwitched(node, log, first)
-      )
-    )
+    yield* this.#syncLog()
+    yield* awaitDisk((done) => receiver.finish(dropped, done))
+    yield* this.#switchStates(log, first)
+    this.counts.received++
+    this.#reply(node, first, 'done')
   }
 
-  #onSwitched(node: NodeId, log: LogReplica, first: SnapshotChunk): void {
-    const onDone = (): void => {
-      this.counts.received++
-      this.#reply(node, first, 'done')
-    }
-    const reopen = (): void => {
+  /** A damaged replica cannot switch while it runs, and is opened again instead. */
+  *#switchStates(log: LogReplica, { from, term }: SnapshotChunk): Coroutine {
+    const states = log.damage === undefined ? yield* openStates(this.#deps, log.group) : undefined
+    if (isError(states)) this.#deps.markDamaged(log.group, states)
+    if (states === undefined || isError(states) || log.damage !== undefined) {
       this.#repaired.push(log)
-      onDone()
+      return
     }
-    if (log.damage !== undefined) return reopen()
-    this.#deps.openStates(log.group, (states) => {
-      if (states === undefined || log.damage !== undefined) return reopen()
-      this.#end(log.group)
-      this.#deps.flusher.setDurable(log, states.applied)
-      this.#deps.owners().settle()
-      const snapshot = {
-        ...states.applied,
-        configuration: decodeConfiguration(states.host.configuration)
-      }
-      this.#nodeReplicas.finishInstall(log, states, {
-        type: 'snapshot-received',
-        from: first.from,
-        term: first.term,
-        snapshot
-      })
-      onDone()
+    this.#end(log.group)
+    this.#deps.flusher.setDurable(log, states.applied)
+    this.#deps.owners().settle()
+    const configuration = decodeConfiguration(states.host.configuration)
+    const snapshot = { ...states.applied, configuration }
+    this.#nodeReplicas.finishInstall(log, states, {
+      type: 'snapshot-received',
+      from,
+      term,
+      snapshot
     })
   }
 
