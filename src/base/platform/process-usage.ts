@@ -17,7 +17,7 @@ function ifAvailable<T>(read: () => T): T | undefined {
   try {
     return read()
   } catch (error) {
-    if (errorCode(error) === undefined) throw error
+    if (errorCode(error) === '') throw error
     return undefined
   }
 }

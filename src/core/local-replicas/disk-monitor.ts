@@ -207,13 +207,3 @@ export class DiskMonitor implements DiskSpace {
     return this.usableBytes < diskLowBytes * (wasLow ? LOW_EXIT_FACTOR : 1) ? 'low' : 'ok'
   }
 }
-
-/** Also returns a copy of `deps` whose `disk` is the monitored one. Throws DiskFault. */
-export function openDiskMonitor(
-  deps: NodeDeps,
-  fatal: (fault: Error) => void,
-  reportOf: DiskMonitorOptions['reportOf']
-): { readonly diskMonitor: DiskMonitor; readonly options: NodeDeps } {
-  const diskMonitor = new DiskMonitor({ ...deps, self: deps.transport.self, fatal, reportOf })
-  return { diskMonitor, options: { ...deps, disk: diskMonitor.disk } }
-}

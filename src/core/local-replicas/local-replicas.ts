@@ -3,7 +3,6 @@ import { type Coroutine, runCoroutine } from '../../base/platform/coroutine.ts'
 import { awaitDisk } from '../../base/platform/disk.ts'
 import type { ClusterMap, Placement } from '../../base/protocol/cluster/map.ts'
 import type { GroupId, NodeId, ReplicaId } from '../../base/protocol/ids.ts'
-import { FRAME } from '../../base/protocol/links/frame.ts'
 import {
   REMOVAL_QUERIES,
   REMOVAL_REPLIES,
@@ -161,12 +160,6 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     this.#sendRemovalQueries()
   }
 
-  /** Throws Malformed. */
-  onRemovalFrame(peer: NodeId, kind: number, head: readonly unknown[]): void {
-    if (kind === FRAME.removalQuery) this.#answerRemovalQueries(peer, REMOVAL_QUERIES.decode(head))
-    else for (const reply of REMOVAL_REPLIES.decode(head)) this.#onRemovalConfirmed(reply)
-  }
-
   #openMore(): void {
     if (this.#isOpening) return
     this.#isOpening = true
@@ -314,7 +307,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
    * Tells `peer` which of its replicas are no longer members. Uses the applied configuration, which
    * is committed but may be outdated.
    */
-  #answerRemovalQueries(peer: NodeId, queries: readonly RemovalQuery[]): void {
+  onRemovalQueries(peer: NodeId, queries: readonly RemovalQuery[]): void {
     const confirmations: RemovalReply[] = []
     for (const { group, replica } of queries) {
       const { id = 0, states, damage } = this.#nodeReplicas.getLog(group) ?? {}
@@ -330,7 +323,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
   }
 
   /** Handles a peer's report of a committed configuration that lacks the replica. */
-  #onRemovalConfirmed({ group, replica: id, ...confirmedAt }: RemovalReply): void {
+  onRemovalConfirmed({ group, replica: id, ...confirmedAt }: RemovalReply): void {
     const replica = this.#nodeReplicas.getLog(group)
     if (replica === undefined || !this.#mayBeRemoved(replica, id)) return
     const { configuration, configurationIndex: index } = replica.raft

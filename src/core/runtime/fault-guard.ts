@@ -26,6 +26,10 @@ export class FaultGuard {
     if (!this.#failed) this.#attempt(work)
   }
 
+  #guarded<Args extends unknown[]>(callback: (...args: Args) => void): (...args: Args) => void {
+    return (...args) => this.run(() => callback(...args))
+  }
+
   #attempt(work: () => void): void {
     try {
       work()
@@ -53,7 +57,7 @@ export class FaultGuard {
       valueDisk: this.disk(valueDisk),
       origin: origin && {
         isCopy: origin.isCopy,
-        renew: (done) => origin.renew((fault) => this.run(() => done(fault)))
+        renew: (done) => origin.renew(this.#guarded(done))
       }
     }
   }
@@ -95,15 +99,14 @@ export class FaultGuard {
         const file = disk.open(name, mode)
         return {
           append: (bytes) => file.append(bytes),
-          sync: (done) => file.sync((fault) => this.run(() => done(fault))),
+          sync: (done) => file.sync(this.#guarded(done)),
           close: () => file.close()
         }
       },
       prefetch: (name, offset, length, done) =>
-        disk.prefetch(name, offset, length, () => this.run(done)),
-      replace: (name, bytes, done) =>
-        disk.replace(name, bytes, done && ((fault) => this.run(() => done(fault)))),
-      syncDirectory: (done) => disk.syncDirectory((fault) => this.run(() => done(fault)))
+        disk.prefetch(name, offset, length, this.#guarded(done)),
+      replace: (name, bytes, done) => disk.replace(name, bytes, done && this.#guarded(done)),
+      syncDirectory: (done) => disk.syncDirectory(this.#guarded(done))
     })
   }
 
@@ -112,44 +115,31 @@ export class FaultGuard {
     return {
       verification: verification && {
         isInherited: verification.isInherited,
-        confirm: (onFault, verifyRows) => {
-          verification.confirm((fault) => this.run(() => onFault(fault)), verifyRows)
-        },
+        confirm: (onFault, verifyRows) => verification.confirm(this.#guarded(onFault), verifyRows),
         verifyFiles: () => verification.verifyFiles(),
         tableChecks: () =>
-          verification.tableChecks().map((check) => (done) => {
-            check((fault) => this.run(() => done(fault)))
-          }),
+          verification.tableChecks().map((check) => (done) => check(this.#guarded(done))),
         revoke: () => verification.revoke(),
         suspend: () => verification.suspend()
       },
       get: (key) => store.get(key),
       isCold: () => store.isCold(),
-      prefetch: (key, done) => store.prefetch(key, (value) => this.run(() => done(value))),
+      prefetch: (key, done) => store.prefetch(key, this.#guarded(done)),
       view: (scope) => {
         const view = store.view(scope)
         return {
-          page: (range, limit, done) => {
-            view.page(range, limit, (fault, entries) => this.run(() => done(fault, entries)))
-          },
+          page: (range, limit, done) => view.page(range, limit, this.#guarded(done)),
           release: () => view.release()
         }
       },
-      listKeys:
-        store.listKeys &&
-        ((query, done) => store.listKeys?.(query, (result) => this.run(() => done(result)))),
-      write: (batch, done) => store.write(batch, (fault) => this.run(() => done(fault))),
-      compact: (first, last, done) => {
-        store.compact(first, last, (fault) => this.run(() => done(fault)))
-      },
+      listKeys: store.listKeys && ((query, done) => store.listKeys?.(query, this.#guarded(done))),
+      write: (batch, done) => store.write(batch, this.#guarded(done)),
+      compact: (first, last, done) => store.compact(first, last, this.#guarded(done)),
       deleteObsoleteFiles:
-        store.deleteObsoleteFiles &&
-        ((done) => store.deleteObsoleteFiles?.((fault) => this.run(() => done(fault)))),
-      estimateBytes: (range, done) => {
-        store.estimateBytes(range, (fault, bytes) => this.run(() => done(fault, bytes)))
-      },
+        store.deleteObsoleteFiles && ((done) => store.deleteObsoleteFiles?.(this.#guarded(done))),
+      estimateBytes: (range, done) => store.estimateBytes(range, this.#guarded(done)),
       space: () => store.space(),
-      close: (done) => store.close(() => this.run(done))
+      close: (done) => store.close(this.#guarded(done))
     }
   }
 }

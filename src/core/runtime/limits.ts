@@ -8,11 +8,19 @@ import {
   TICK_MS
 } from '../../base/protocol/timing.ts'
 import { BALANCE_AFTER_MS } from '../placement/balancer.ts'
+import type { SnapshotLimits } from '../replication/snapshots/snapshot-sender.ts'
+import type { RecentChangesLimits } from '../replication/watches/recent-changes-budget.ts'
 import type { RowMemoryLimits } from '../storage/cache/row-memory.ts'
 import { VALUE_LIMITS, type ValueLimits } from '../storage/values/separated-store.ts'
+import type { TransactionTimeouts } from '../two-phase-commit/transaction-service.ts'
 
 /** Tuning parameters that may differ between nodes and restarts. NODE_LIMITS has the defaults. */
-export interface NodeLimits extends ValueLimits, RowMemoryLimits {
+export interface NodeLimits
+  extends ValueLimits,
+    RowMemoryLimits,
+    TransactionTimeouts,
+    SnapshotLimits,
+    RecentChangesLimits {
   readonly tickMs: number
   /** The node warns if a Redis database that is kept in one partition exceeds this size on disk. */
   readonly redisDatabaseBytesMax: number
@@ -55,11 +63,6 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   readonly keyFilterMisses: number
   /** The memory for the keys of scanned ranges; see KeyDirectory. */
   readonly directoryBytes: number
-  /** The next four fields are documented in TransactionTimeouts. */
-  readonly waitedForMsMax: number
-  readonly partAgeMsMax: number
-  readonly forgetMs: number
-  readonly stepMsMax: number
   /** If a node's partitions together apply this many entries per tick, followers use batches. */
   readonly busyEntriesPerTick: number
   /** A leader that works for this much of the time has its followers serve strong reads too. */
@@ -85,14 +88,6 @@ export interface NodeLimits extends ValueLimits, RowMemoryLimits {
   readonly inflightBytesMax: number
   readonly uncommittedBytesMax: number
   readonly tailBytesMax: number
-  /** See SnapshotLimits. */
-  readonly snapshotWindowBytes: number
-  readonly snapshotChunkBytes: number
-  readonly snapshotPageEntries: number
-  /** The next three fields limit the in-memory change history for watches. */
-  readonly recentChangesMax: number
-  readonly recentBytesMax: number
-  readonly nodeRecentBytesMax: number
   /** The memory for the RecentWrites of all logs. The default holds about 60,000 short keys. */
   readonly recentWriteBytesMax: number
   /**

@@ -1,12 +1,9 @@
-import type { Clock, Timers } from '../../base/platform/clock.ts'
-import type { Random } from '../../base/platform/random.ts'
+import type { Timers } from '../../base/platform/clock.ts'
 import type { ClusterView } from '../../base/protocol/cluster/view.ts'
 import { decodeFrame, FRAME } from '../../base/protocol/links/frame.ts'
-import { encodeHello, type Hello } from '../../base/protocol/links/handshake.ts'
 import type { Reply, Request } from '../../base/protocol/links/request.ts'
 import {
   DRAINED_BYTES,
-  type Link,
   type PeerId,
   quickerChannel,
   type Transport,
@@ -14,7 +11,7 @@ import {
 } from '../../base/transport/transport.ts'
 import { type CallContext, createCallContext } from '../../client/operations/call-context.ts'
 import type { LocalNode, RouterTransport } from '../../client/routing/calls/types.ts'
-import { RequestRouter } from '../../client/routing/request-router.ts'
+import type { RequestRouter } from '../../client/routing/request-router.ts'
 import type { ReplyContent } from '../replication/replies.ts'
 
 /**
@@ -83,10 +80,13 @@ function isSmall(parts: readonly Uint8Array[]): boolean {
 export class LocalTransport implements RouterTransport, LocalNode {
   readonly self: PeerId
   readonly stamps: LocalNode['stamps']
+  readonly relayFor: LocalNode['relayFor']
+  readonly roundTripMs: LocalNode['roundTripMs']
+  /** Those of the client while it runs. The node passes them the events of its links. */
+  handlers: TransportHandlers | undefined
   readonly #outer: Transport
   readonly #timers: Timers
   readonly #node: LocalHandler
-  #handlers: TransportHandlers | undefined
   readonly #requests: Queued[] = []
   readonly #replies: { readonly reply: Reply; onReply(reply: Reply): void }[] = []
   #isScheduled = false
@@ -94,6 +94,8 @@ export class LocalTransport implements RouterTransport, LocalNode {
   constructor(outer: Transport, timers: Timers, node: LocalHandler) {
     this.self = outer.self
     this.stamps = node.stamps
+    this.relayFor = node.relayFor
+    this.roundTripMs = node.roundTripMs
     this.#outer = outer
     this.#timers = timers
     this.#node = node
@@ -118,16 +120,8 @@ export class LocalTransport implements RouterTransport, LocalNode {
     this.#defer(this.#requests, id)
   }
 
-  relayFor(node: PeerId): PeerId | undefined {
-    return this.#node.relayFor(node)
-  }
-
-  roundTripMs(): number {
-    return this.#node.roundTripMs()
-  }
-
   start(handlers: TransportHandlers): void {
-    this.#handlers = handlers
+    this.handlers = handlers
   }
 
   dial(): void {}
@@ -139,34 +133,8 @@ export class LocalTransport implements RouterTransport, LocalNode {
   close(): void {}
 
   stop(done: () => void): void {
-    this.#handlers = undefined
+    this.handlers = undefined
     this.#timers.soon(done)
-  }
-
-  selfUp(hello: Hello): void {
-    const own = {
-      peer: this.self,
-      role: 'node',
-      hello: encodeHello(hello),
-      address: undefined
-    } as const
-    this.#handlers?.up(own)
-  }
-
-  up(link: Link): void {
-    this.#handlers?.up(link)
-  }
-
-  down(peer: PeerId, reason: string): void {
-    this.#handlers?.down(peer, reason)
-  }
-
-  receiving(peer: PeerId): void {
-    this.#handlers?.receiving?.(peer)
-  }
-
-  frame(peer: PeerId, frame: Uint8Array): void {
-    this.#handlers?.frame(peer, frame, 'main')
   }
 
   #defer<T>(queue: T[], item: T): void {
@@ -183,27 +151,6 @@ export class LocalTransport implements RouterTransport, LocalNode {
       for (const { reply, onReply } of replies) onReply(reply)
     })
   }
-}
-
-/** Returns a `call` function whose callbacks are suppressed once the node is closed. */
-export function callsUntilClosed(
-  isClosed: () => boolean,
-  localClient: () => RequestRouter
-): RequestRouter['call'] {
-  return (operation, options, done) =>
-    localClient().call(operation, options, (outcome) => {
-      if (!isClosed()) done(outcome)
-    })
-}
-
-export function openLocalClient(
-  transport: LocalTransport,
-  platform: { readonly clock: Clock; readonly timers: Timers; readonly random: Random },
-  version: number
-): RequestRouter {
-  const random = platform.random.fork('gateway')
-  const options = { seeds: [], transport, random, local: transport }
-  return new RequestRouter({ ...platform, ...options, version })
 }
 
 /** Creates a call context for the local client, with its own transaction queues and locks. */

@@ -39,9 +39,9 @@ test('the planner survives each tolerable loss, also in the system group', async
     fc.property(ids, ids, fc.constantFrom(3, 3, 4, 5, 5, 7), (earlier, later, replicas) => {
       const settings = { partitions: 8, replicas }
       const nodes = nodesOf([...new Set([...earlier.slice(2), ...later])])
-      const current = plan({ nodes: nodesOf(earlier), settings, current: [] }).desired
+      const current = plan({ nodes: nodesOf(earlier), settings, current: [] })
       const system = planSystem(nodes, replicas, planSystem(nodesOf(earlier), replicas, []))
-      const groups = [system, ...plan({ nodes, settings, current }).desired]
+      const groups = [system, ...plan({ nodes, settings, current })]
       const names = nodes.map((node) => node.id)
       const prefixes = names.flatMap((name) => [name.slice(0, 1), name.slice(0, 2)])
       const losses = [

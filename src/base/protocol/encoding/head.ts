@@ -36,6 +36,12 @@ export const integer: Elements<number> = {
   read: (array, at) => asInteger(array[at])
 }
 
+export const integerPair: Elements<readonly [number, number]> = {
+  width: 2,
+  append: (array, both) => array.push(...both),
+  read: (array, at) => [asInteger(array[at]), asInteger(array[at + 1])]
+}
+
 export const flag = element(asBoolean)
 export const peerId = element(asPeerId)
 

@@ -1,10 +1,19 @@
-import { fields, flag, frameOf, integer, peerId } from '../encoding/head.ts'
+import {
+  arrayOf,
+  element,
+  fields,
+  flag,
+  frameOf,
+  integer,
+  peerId,
+  string,
+  tuple
+} from '../encoding/head.ts'
 import type { ValueOf } from '../encoding/layout.ts'
-import { asArray, asBytes, asInteger, asText, asTuple } from '../encoding/msgpack.ts'
+import { asBytes } from '../encoding/msgpack.ts'
 import type { NodeId, StoreId } from '../ids.ts'
 import { FRAME_BODY_BYTES_MAX } from '../limits.ts'
 import { encodeFrame, FRAME, type Frame, type Parts } from '../links/frame.ts'
-import type { Boot } from '../links/handshake.ts'
 import { decodeHealthReport, type HealthReport } from './report.ts'
 
 const DIGEST_BYTES = 32
@@ -66,52 +75,29 @@ export type BootFilter =
   /** Asks for no records if the boots of the receiver and its linked nodes have this digest. */
   | { readonly digest: Uint8Array }
 
-interface BootRound {
-  readonly nonce: number
-  readonly round: number
-}
+const STORE_ID = string(STORE_ID_BYTES)
+const STORE_IDS = arrayOf(SEEN_MAX, STORE_ID)
 
-interface BootQuery extends BootRound {
-  readonly filter: BootFilter
-}
+/** A list of store ids, or a digest. */
+const BOOT_FILTER = element<BootFilter>(
+  (value) =>
+    Array.isArray(value)
+      ? { stores: STORE_IDS.read([value], 0) }
+      : { digest: asBytes(value, DIGEST_BYTES) },
+  (filter) => ('stores' in filter ? filter.stores : filter.digest)
+)
 
-interface BootReply extends BootRound {
-  /** The latest boot and log position that the sender has seen of each data directory. */
-  readonly seen: readonly (Boot & { readonly storeId: StoreId })[]
-}
+/** `nonce` is the boot nonce of the node that asks. */
+const BOOT_ROUND = { nonce: integer, round: integer }
 
-/** Head: [kind, sender's boot nonce, round, a list of store ids or a digest] */
-export function encodeBootQuery({ nonce, round, filter }: BootQuery): Parts {
-  return encodeFrame([
-    FRAME.bootQuery,
-    nonce,
-    round,
-    'stores' in filter ? filter.stores : filter.digest
-  ])
-}
+export const BOOT_QUERY = frameOf(FRAME.bootQuery, fields({ ...BOOT_ROUND, filter: BOOT_FILTER }))
 
-export function decodeBootQuery(head: Frame['head']): BootQuery {
-  const [, nonce, round, filter] = asTuple(head, 4)
-  return { nonce: asInteger(nonce), round: asInteger(round), filter: asBootFilter(filter) }
-}
+const SEEN_BOOT = tuple(
+  fields({ storeId: STORE_ID, bootCount: integer, bootNonce: integer, durableSequence: integer })
+)
 
-function asBootFilter(value: unknown): BootFilter {
-  if (!Array.isArray(value)) return { digest: asBytes(value, DIGEST_BYTES) }
-  return { stores: asArray(value, SEEN_MAX).map((id) => asText(id, STORE_ID_BYTES)) }
-}
-
-/** Head: [kind, nonce, round, [[storeId, bootCount, bootNonce, durableSequence], …]] */
-export function encodeBootReply({ nonce, round, seen }: BootReply): Parts {
-  const rows = seen.map((it) => [it.storeId, it.bootCount, it.bootNonce, it.durableSequence])
-  return encodeFrame([FRAME.bootReply, nonce, round, rows])
-}
-
-export function decodeBootReply(head: Frame['head']): BootReply {
-  const [, nonce, round, rows] = asTuple(head, 4)
-  const seen = asArray(rows, SEEN_MAX).map((row) => {
-    const [storeId, ...numbers] = asTuple(row, 4)
-    const [bootCount = 0, bootNonce = 0, durableSequence = 0] = numbers.map((it) => asInteger(it))
-    return { storeId: asText(storeId, STORE_ID_BYTES), bootCount, bootNonce, durableSequence }
-  })
-  return { nonce: asInteger(nonce), round: asInteger(round), seen }
-}
+/** `seen` has the latest boot and log position that the sender has seen of each data directory. */
+export const BOOT_REPLY = frameOf(
+  FRAME.bootReply,
+  fields({ ...BOOT_ROUND, seen: arrayOf(SEEN_MAX, SEEN_BOOT) })
+)

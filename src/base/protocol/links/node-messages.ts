@@ -8,6 +8,7 @@ import {
   frameOfMany,
   integer,
   integerIn,
+  integerPair,
   oneOf,
   peerId,
   string,
@@ -140,12 +141,6 @@ const KNOWN_PEER = tuple(
   fields({ node: peerId, addresses: arrayOf(ADDRESSES_MAX, string(512, 1)) })
 )
 
-const GROUP_AND_TERM: Elements<readonly [group: number, term: number]> = {
-  width: 2,
-  append: (array, both) => array.push(...both),
-  read: (array, at) => [asInteger(array[at]), asInteger(array[at + 1])]
-}
-
 const MEMBER: Elements<Member> = fields({ replica: integerIn(1), node: peerId, voter: flag })
 const MEMBERS = arrayOf(MEMBERS_MAX, MEMBER, 'the member list of a move is truncated')
 const GROUP_MOVE = tuple(fields({ group: integer, sentBytes: integer, members: MEMBERS }))
@@ -155,8 +150,8 @@ const STATUS_FIELDS = fields({
   /** The sender's wall clock, in Unix ms. */
   wall: integer,
   durableSequence: integer,
-  /** The groups that the sender leads. */
-  led: arrayOf(GROUPS_MAX, GROUP_AND_TERM, 'a list of pairs has an odd length'),
+  /** The groups that the sender leads, each with its term. */
+  led: arrayOf(GROUPS_MAX, integerPair, 'a list of pairs has an odd length'),
   /** The groups that the sender cannot lead because its replica is damaged. */
   ineligible: GROUPS,
   /** The groups that the sender leads and whose members do not match its cluster map yet. */

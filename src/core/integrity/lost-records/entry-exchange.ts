@@ -7,12 +7,7 @@ import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { INITIAL_POSITION } from '../../replication/stored-states.ts'
 import type { NodeDeps } from '../../runtime/ports.ts'
 import { entriesForHole, fillHole, holeQueries } from '../../storage/log/holes.ts'
-import {
-  type EntryQuery,
-  type EntryReply,
-  encodeEntryQuery,
-  encodeEntryReply
-} from './entry-frames.ts'
+import { ENTRY_QUERY, type EntryQuery, type EntryReply, encodeEntryReply } from './entry-frames.ts'
 
 /** The holes of one log that are asked for at once. */
 const QUERIES_MAX = 4
@@ -93,7 +88,7 @@ export class EntryExchange {
     const holes = layout === undefined ? [] : holeQueries(layout, raft.loss)
     for (const hole of holes.slice(0, QUERIES_MAX)) {
       for (const [receiver, node] of peers)
-        relays.sendBulk(node, encodeEntryQuery({ log, sender, receiver, hole }))
+        relays.sendBulk(node, ENTRY_QUERY.encode({ log, sender, receiver, hole }))
     }
   }
 }

@@ -1,40 +1,38 @@
 import { Malformed } from '../../../base/protocol/bytes.ts'
 import { GROUPS_MAX } from '../../../base/protocol/cluster/map.ts'
-import { asArray, asBytes, asInteger, asTuple } from '../../../base/protocol/encoding/msgpack.ts'
-import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
+import {
+  arrayOf,
+  fields,
+  frameOf,
+  integer,
+  integerIn,
+  integerPair,
+  tuple
+} from '../../../base/protocol/encoding/head.ts'
+import { asBytes, asTuple } from '../../../base/protocol/encoding/msgpack.ts'
 import { FRAME_HEAD_BYTES_MAX } from '../../../base/protocol/limits.ts'
 import { encodeFrame, FRAME, type Frame, type Parts } from '../../../base/protocol/links/frame.ts'
 import { decodeGroupMessages, encodeGroupMessages } from '../../raft/codec.ts'
 import type { Entry } from '../../raft/types.ts'
-import { ANCHORS_MAX, type Anchor, type HoleQuery } from '../../storage/log/holes.ts'
+import { ANCHORS_MAX } from '../../storage/log/holes.ts'
 
-/** The replicas are named, because a merge and a split can give a log's id to another log. */
-interface Envelope {
-  readonly log: LogId
-  readonly sender: ReplicaId
-  readonly receiver: ReplicaId
+const ENVELOPE = {
+  log: integerIn(0, GROUPS_MAX),
+  // The replicas are named, because a merge and a split can give a log's id to another log.
+  sender: integerIn(1),
+  receiver: integerIn(1)
 }
 
-export type EntryQuery = Envelope & { readonly hole: HoleQuery }
-export type EntryReply = Envelope & { readonly entries: readonly Entry[] }
+const HOLE = fields({
+  from: integer,
+  to: integer,
+  anchors: arrayOf(ANCHORS_MAX, tuple(integerPair))
+})
 
-export function encodeEntryQuery({ log, sender, receiver, hole }: EntryQuery): Parts {
-  return encodeFrame([FRAME.entryQuery, log, sender, receiver, hole.from, hole.to, hole.anchors])
-}
+export const ENTRY_QUERY = frameOf(FRAME.entryQuery, fields({ ...ENVELOPE, hole: HOLE }))
 
-export function decodeEntryQuery({ head }: Frame): EntryQuery {
-  const [, log, sender, receiver, from, to, list] = asTuple(head, 7)
-  const anchors = asArray(list, ANCHORS_MAX).map((anchor): Anchor => {
-    const [index, term] = asTuple(anchor, 2)
-    return [asInteger(index), asInteger(term)]
-  })
-  return {
-    log: asInteger(log, 0, GROUPS_MAX),
-    sender: asInteger(sender, 1),
-    receiver: asInteger(receiver, 1),
-    hole: { from: asInteger(from), to: asInteger(to), anchors }
-  }
-}
+export type EntryQuery = ReturnType<typeof ENTRY_QUERY.decode>
+export type EntryReply = Omit<EntryQuery, 'hole'> & { readonly entries: readonly Entry[] }
 
 /** The entries, of which there must be one, have the encoding of a Raft append. */
 export function encodeEntryReply({ log, sender, receiver, entries }: EntryReply): Parts {

@@ -1,7 +1,6 @@
 import { probe } from '../../../base/platform/code-probe.ts'
 import { type Coroutine, runCoroutine } from '../../../base/platform/coroutine.ts'
 import { groupName, type LogId, type NodeId } from '../../../base/protocol/ids.ts'
-import { FRAME, type Frame } from '../../../base/protocol/links/frame.ts'
 import { FAILOVER_MS, RECENT_MS, RETRY_MS } from '../../../base/protocol/timing.ts'
 import type { LogReplica } from '../../replication/log/log-replica.ts'
 import type { Snapshots } from '../../replication/snapshots/snapshots.ts'
@@ -57,8 +56,8 @@ interface Job {
  */
 export class Repairs {
   readonly counts = { rows: 0 }
+  readonly exchange: RowExchange
   readonly #deps: RepairsDeps
-  readonly #exchange: RowExchange
   readonly #quarantines: Quarantines
   readonly #jobs = new Map<LogReplica, Job>()
   readonly #falseAlarms = new Map<LogId, { readonly count: number; readonly at: number }>()
@@ -68,7 +67,7 @@ export class Repairs {
     const { damaged } = deps
     this.#deps = deps
     this.#quarantines = new Quarantines(deps)
-    this.#exchange = new RowExchange({ ...deps, isDistrusted: (log) => damaged.isDistrusted(log) })
+    this.exchange = new RowExchange({ ...deps, isDistrusted: (log) => damaged.isDistrusted(log) })
   }
 
   tick(now: number): void {
@@ -115,13 +114,6 @@ export class Repairs {
     return repaired
   }
 
-  /** Throws Malformed. */
-  onFrame(peer: NodeId, frame: Frame): void {
-    if (frame.kind !== FRAME.snapshotRequest) return this.#exchange.onFrame(peer, frame)
-    const replica = this.#deps.nodeReplicas.getLog(SNAPSHOT_REQUEST.decode(frame.head))
-    if (replica !== undefined) this.#sendSnapshot(replica, peer)
-  }
-
   /**
    * If damage recurs, the next check reads all partitions of the log. If it recurs again, its cause
    * is not in the rows, and a snapshot gets the first chance.
@@ -133,7 +125,7 @@ export class Repairs {
     const last = this.#falseAlarms.get(group)
     const falseAlarms = last !== undefined && now - last.at < RECENT_MS ? last.count : 0
     const trusted = falseAlarms === 0 && states.applied.index > 0 ? states.groups : []
-    const deps = { ...this.#deps, exchange: this.#exchange, findings: damaged.findings }
+    const deps = { ...this.#deps, exchange: this.exchange, findings: damaged.findings }
     const repair = new LogRepair(replica, trusted, deps)
     const needsSnapshot = falseAlarms > 1
     const retryAt = needsSnapshot ? now + PAUSE_MS.max : now
@@ -234,9 +226,10 @@ export class Repairs {
       this.#deps.relays.send(leaderNode, SNAPSHOT_REQUEST.encode(group))
   }
 
-  #sendSnapshot(leader: LogReplica, peer: NodeId): void {
-    const { snapshots } = this.#deps
-    if (!leader.isLeader) return
+  onSnapshotRequest(peer: NodeId, log: LogId): void {
+    const { snapshots, nodeReplicas } = this.#deps
+    const leader = nodeReplicas.getLog(log)
+    if (!leader?.isLeader) return
     for (const { replica, node } of leader.raft.configuration.members) {
       if (node === peer) snapshots.request(leader, [replica])
     }

@@ -1,20 +1,12 @@
 import type { Timers } from '../../../base/platform/clock.ts'
 import { type Coroutine, runCoroutine, suspend } from '../../../base/platform/coroutine.ts'
 import type { LogId, NodeId } from '../../../base/protocol/ids.ts'
-import { FRAME, type Frame } from '../../../base/protocol/links/frame.ts'
 import { SLOW_REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { Relays } from '../../mesh/links/relays.ts'
 import type { ReplicaStorage } from '../../replication/maintenance/flusher.ts'
 import { unlessDamaged } from '../../state/rows/damage.ts'
 import { isMetaKey } from '../../state/rows/row-keys.ts'
-import {
-  decodeRowQuery,
-  decodeRowReply,
-  encodeRowQuery,
-  encodeRowReply,
-  type RowQuery,
-  type RowReply
-} from '../repair-frames.ts'
+import { encodeRowQuery, encodeRowReply, type RowQuery, type RowReply } from '../repair-frames.ts'
 import { localPeer } from './peer.ts'
 
 /** A node's time limit doubles whenever a reply comes too late, as on a thin link. */
@@ -62,14 +54,11 @@ export class RowExchange {
     })
   }
 
-  /** Throws Malformed. */
-  onFrame(node: NodeId, frame: Frame): void {
-    if (frame.kind === FRAME.rowQuery) {
-      const query = decodeRowQuery(frame)
-      runCoroutine(this.#answer(node, query.id, query), () => this.#deps.nodeReplicas.isStopped)
-      return
-    }
-    const { id, rows } = decodeRowReply(frame)
+  onQuery(node: NodeId, query: RowQuery & { readonly id: number }): void {
+    runCoroutine(this.#answer(node, query.id, query), () => this.#deps.nodeReplicas.isStopped)
+  }
+
+  onReply(node: NodeId, { id, rows }: { readonly id: number; readonly rows: RowReply }): void {
     const pending = this.#pending.get(id)
     if (pending !== undefined) pending(rows)
     else if (this.#overdue.delete(node))

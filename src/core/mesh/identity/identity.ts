@@ -1,11 +1,13 @@
 import { type Disk, type Done, type RestorableFile, readFile } from '../../../base/platform/disk.ts'
 import type { Random } from '../../../base/platform/random.ts'
-import { ByteReader, ByteWriter, jsonValue, Malformed, utf8 } from '../../../base/protocol/bytes.ts'
+import { jsonValue, Malformed, utf8 } from '../../../base/protocol/bytes.ts'
 import {
   type ClusterMap,
   decodeClusterMap,
   encodeClusterMap
 } from '../../../base/protocol/cluster/map.ts'
+import { checked, rest, u32 } from '../../../base/protocol/encoding/layout.ts'
+import { struct, versionByte } from '../../../base/protocol/encoding/struct.ts'
 import {
   type ClusterId,
   type GroupId,
@@ -35,9 +37,16 @@ export const MAP_FILE = 'cluster-map'
 /** The first map of the cluster. Only the initial members have this file. */
 const BOOTSTRAP_MAP_FILE = 'founding-map'
 
-/* A map file consists of this byte, the CRC-32 of the map (u32), and the map. */
 const MAP_FORMAT = 2
-const MAP_HEADER_BYTES = 5
+
+/** The checksum keeps a flipped bit from changing the members. */
+const STORED_MAP = checked(
+  struct(
+    versionByte(MAP_FORMAT, () => 'unknown file format'),
+    { crc: u32, map: rest }
+  ),
+  ({ crc, map }) => checksum(map) !== crc && 'checksum mismatch'
+)
 
 /** The contents of identity.json, which is replaced atomically. */
 export interface Identity {
@@ -231,7 +240,8 @@ export function readBootstrapMap(disk: Disk): ClusterMap | undefined {
 /** Blocks, unless `done` is given. */
 export function saveMap(disk: Disk, map: ClusterMap, name = MAP_FILE, done?: Done): void {
   markClusterVersion(disk, map)
-  disk.replace(name, addChecksum(encodeClusterMap(map)), done)
+  const bytes = encodeClusterMap(map)
+  disk.replace(name, STORED_MAP.encode({ crc: checksum(bytes), map: bytes }), done)
 }
 
 export const saveBootstrapMap = (disk: Disk, map: ClusterMap): void =>
@@ -265,28 +275,10 @@ export function restorableFiles(
   ]
 }
 
-/** Prepends the format and a checksum, so that a flipped bit cannot change the members. */
-function addChecksum(map: Uint8Array): Uint8Array {
-  return new ByteWriter(MAP_HEADER_BYTES + map.length)
-    .u8(MAP_FORMAT)
-    .u32(checksum(map))
-    .raw(map)
-    .finish()
-}
-
-function verifyChecksum(bytes: Uint8Array): Uint8Array {
-  const reader = new ByteReader(bytes)
-  if (reader.u8() !== MAP_FORMAT) throw new Malformed('unknown file format')
-  const crc = reader.u32()
-  const map = reader.raw(reader.remaining)
-  if (checksum(map) !== crc) throw new Malformed('checksum mismatch')
-  return map
-}
-
 function readMapFile(disk: Pick<Disk, 'size' | 'read'>, name: string): ClusterMap | undefined {
   const bytes = readFile(disk, name)
   try {
-    return bytes && decodeClusterMap(verifyChecksum(bytes))
+    return bytes && decodeClusterMap(STORED_MAP.decode(bytes).map)
   } catch (error) {
     if (!(error instanceof Malformed)) throw error
     const problem = `${name} in the data directory cannot be read (${error.message})`

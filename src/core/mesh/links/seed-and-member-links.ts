@@ -146,7 +146,7 @@ export class PeerLinks {
     }
     if (node === this.#transport.self || addresses.length === 0) return
     const known = this.#targets.get(node)
-    if (known !== undefined && sameAddresses(known.addresses, addresses)) return
+    if (known?.addresses.join() === addresses.join()) return
     const dials = addresses.map((address) => newDialState([address]))
     const state = { isSuspect: false, isAccepted: false, redial: undefined }
     this.#targets.set(node, { addresses, dials, ...state })
@@ -313,11 +313,5 @@ function isDue({ pending, notBefore }: DialState, now: number): boolean {
   return now >= (pending === undefined ? notBefore : notBefore + ABSENT_MS)
 }
 
-function withoutPeer(address: string): string {
-  const at = address.indexOf('/p2p/')
-  return at < 0 ? address : address.slice(0, at)
-}
-
-function sameAddresses(a: readonly string[], b: readonly string[]): boolean {
-  return a.length === b.length && a.every((address, i) => address === b[i])
-}
+/** Removes the `/p2p/ID` suffix of a multiaddr. */
+export const withoutPeer = (address: string): string => address.replace(/\/p2p\/.*$/, '')

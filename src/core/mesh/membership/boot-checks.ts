@@ -1,10 +1,5 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import {
-  decodeBootQuery,
-  decodeBootReply,
-  encodeBootQuery,
-  encodeBootReply
-} from '../../../base/protocol/health/frames.ts'
+import { BOOT_QUERY, BOOT_REPLY } from '../../../base/protocol/health/frames.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import type { Frame } from '../../../base/protocol/links/frame.ts'
 import type { Hello } from '../../../base/protocol/links/handshake.ts'
@@ -122,15 +117,15 @@ export class BootChecks implements Part {
   }
 
   #onQuery(peer: NodeId, head: Frame['head']): void {
-    const query = decodeBootQuery(head)
+    const query = BOOT_QUERY.decode(head)
     const reply = { ...query, seen: recordsFor(this.#node.membership, query.filter) }
-    this.#node.relays.send(peer, encodeBootReply(reply))
+    this.#node.relays.send(peer, BOOT_REPLY.encode(reply))
   }
 
   #onReply(peer: NodeId, head: Frame['head']): void {
     const { copyCheck, membership } = this.#node
     const { rollbackDetector, map } = membership
-    const { nonce, round, seen } = decodeBootReply(head)
+    const { nonce, round, seen } = BOOT_REPLY.decode(head)
     const member = this.#members.get(peer)
     if (nonce !== this.#nonce || member === undefined) return
     member.round = Math.max(member.round, round)
@@ -218,6 +213,6 @@ export class BootChecks implements Part {
     const hellos = [...this.#pending.values()]
       .filter(({ round }) => round > answeredRound)
       .map(({ hello }) => hello)
-    return encodeBootQuery({ ...query, filter: bootFilterFor(membership, hellos) })
+    return BOOT_QUERY.encode({ ...query, filter: bootFilterFor(membership, hellos) })
   }
 }

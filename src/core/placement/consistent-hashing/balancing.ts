@@ -1,4 +1,5 @@
 import { assert } from '../../../base/platform/assert.ts'
+import { sum } from '../../../base/platform/sum.ts'
 import type { HashRing } from './hash-ring.ts'
 
 /** How many of a partition's nearest nodes on the hash ring are tried before all other nodes. */
@@ -489,5 +490,3 @@ function distribute(total: number, buckets: readonly Bucket[]): readonly number[
   }
   return at(high)
 }
-
-const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0)

@@ -25,3 +25,7 @@ export const countSets = (layout: Layout): number => setsOf(layout).length
 export function countCopies(from: Layout, to: Layout): number {
   return to.flatMap((nodes, p) => nodes.filter((node) => !from[p]?.includes(node))).length
 }
+
+/** Whether some partition has other nodes in `to`. A new preferred leader is not a move. */
+export const hasMoves = (from: Layout, to: Layout): boolean =>
+  countCopies(from, to) + countCopies(to, from) > 0

@@ -1,4 +1,5 @@
 import { assert } from '../../../base/platform/assert.ts'
+import { sumOf } from '../../../base/platform/sum.ts'
 import type { ClusterSettings } from '../../../base/protocol/cluster/map.ts'
 import type { NodeId } from '../../../base/protocol/ids.ts'
 import {
@@ -24,19 +25,6 @@ export interface PlanInput {
   readonly current: Layout
 }
 
-export interface Plan {
-  /** Has the same layout as `PlanInput.current`. */
-  readonly desired: Layout
-  /** The partitions whose set of nodes changes. A new preferred leader is not a move. */
-  readonly moves: readonly Move[]
-}
-
-export interface Move {
-  readonly partition: number
-  readonly add: readonly NodeId[]
-  readonly remove: readonly NodeId[]
-}
-
 /** A step of an augmenting path: `node` takes the leadership of `partition` from `via.node`. */
 interface LeaderPath {
   readonly node: number
@@ -53,10 +41,7 @@ interface LeaderPath {
  * 5. Leaders are spread as evenly as replicas.
  * The hash ring breaks ties. The result does not depend on the order of `nodes`.
  */
-export function plan(input: PlanInput): Plan {
-  const desired = withLeaders(input, planReplicas(input))
-  return { desired, moves: movesBetween(input.current, desired) }
-}
+export const plan = (input: PlanInput): Layout => withLeaders(input, planReplicas(input))
 
 /** Puts the preferred leader of each partition first (rule 5 of `plan`). */
 export function withLeaders({ nodes, settings, current }: PlanInput, layout: Layout): Layout {
@@ -92,7 +77,7 @@ export const machineOf = ({ id, machine }: PlannedNode): NodeId => machine ?? id
 export const zoneOf = (node: PlannedNode): string => node.zone || machineOf(node)
 
 export const weightOf = (nodes: readonly PlannedNode[]): number =>
-  nodes.reduce((sum, { weight = 1 }) => sum + weight, 0)
+  sumOf(nodes, ({ weight = 1 }) => weight)
 
 export const machinesOf = (nodes: readonly PlannedNode[]): Map<NodeId, PlannedNode[]> =>
   Map.groupBy(nodes, machineOf)
@@ -170,7 +155,7 @@ export function planSystem(
   current: readonly NodeId[]
 ): readonly NodeId[] {
   const settings = { partitions: 1, replicas: systemReplicas(nodes, replicas) }
-  return plan({ nodes, settings, current: [current] }).desired[0] ?? []
+  return plan({ nodes, settings, current: [current] })[0] ?? []
 }
 
 /** Converts node ids to indexes. Drops ids without an index: those nodes must not hold replicas. */
@@ -182,17 +167,6 @@ function underloadedNodes(assignment: Assignment): ReadonlySet<number> {
   const isUnderloaded = (node: number): boolean =>
     assignment.load(node) < loadMin(assignment.share(node).ideal)
   return new Set([...assignment.shares.keys()].filter(isUnderloaded))
-}
-
-function movesBetween(current: Layout, desired: Layout): readonly Move[] {
-  const moves: Move[] = []
-  for (const [partition, target] of desired.entries()) {
-    const existing = current[partition] ?? []
-    const add = target.filter((id) => !existing.includes(id))
-    const remove = existing.filter((id) => !target.includes(id))
-    if (add.length > 0 || remove.length > 0) moves.push({ partition, add, remove })
-  }
-  return moves
 }
 
 /**

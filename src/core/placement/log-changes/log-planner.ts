@@ -118,9 +118,8 @@ function mergesFor(map: ClusterMap, logs: readonly Log[], wanted: number): reado
 }
 
 /** Whether logs are being split or merged, or are yet to be although no partition moves. */
-export function hasLogChanges(map: ClusterMap): boolean {
-  const { splits, merges } = planLogs(map, currentTarget(map))
-  return splits.length + merges.length + changingLogs(map).size > 0
+export function hasLogChanges(map: ClusterMap, plan = planLogs(map, currentTarget(map))): boolean {
+  return plan.splits.length + plan.merges.length + changingLogs(map).size > 0
 }
 
 /** Gives the first map of a cluster the logs that merges would lead to. */

@@ -50,7 +50,7 @@ export function repairsFirst(
     const usable = nodes.filter(({ id }) => held.includes(id) || canTake(id, group))
     // Waiting is better than putting a second replica into a zone.
     const among = countZones(usable) >= wanted.length ? usable : nodes
-    return { group, nodes: plan({ nodes: among, settings, current: [held] }).desired[0] ?? wanted }
+    return { group, nodes: plan({ nodes: among, settings, current: [held] })[0] ?? wanted }
   }
   const repairs = moves.filter(({ group }) => needsRepair(group)).map(repairOf)
   if (map.placements.some(isRepairing)) return repairs

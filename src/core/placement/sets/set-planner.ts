@@ -1,7 +1,13 @@
 import { firstIndex } from '../../../base/platform/binary-search.ts'
 import { loadMax, loadMin, roundDown, roundUp } from '../consistent-hashing/balancing.ts'
 import { inRingOrder } from '../consistent-hashing/hash-ring.ts'
-import { countCopies, countSets, keyOf, type Layout } from '../consistent-hashing/layout.ts'
+import {
+  countCopies,
+  countSets,
+  hasMoves,
+  keyOf,
+  type Layout
+} from '../consistent-hashing/layout.ts'
 import { type PlanInput, plan, planReplicas } from '../consistent-hashing/planner.ts'
 import { DomainTree } from './domain-tree.ts'
 import { decompose, type Tolerance } from './set-decomposition.ts'
@@ -21,10 +27,12 @@ const WIDEST: Tolerance = ({ share }) => [loadMin(share), loadMax(share)]
 
 /** Places the partitions on few sets, however many replicas that copies. */
 export function regroup(input: PlanInput): Layout {
-  const { desired, moves } = plan(input)
+  const desired = plan(input)
   if (countSets(desired) === 1) return desired
   const proposals = [...groupings(input, input.current), ...groupings(input, [])]
-  return withFewestSets(moves.length === 0 ? [desired, ...proposals] : [...proposals, desired])
+  return withFewestSets(
+    hasMoves(input.current, desired) ? [...proposals, desired] : [desired, ...proposals]
+  )
 }
 
 /**
@@ -33,16 +41,16 @@ export function regroup(input: PlanInput): Layout {
  */
 export function adaptSets(input: PlanInput, previous: Layout): Layout {
   const { current } = input
-  const { desired: minimal, moves } = plan({ ...input, current: previous })
-  if (moves.length === 0) return minimal
+  const minimal = plan({ ...input, current: previous })
+  if (!hasMoves(previous, minimal)) return minimal
   const budget = countCopies(current, previous) + COPY_FACTOR_MAX * countCopies(previous, minimal)
   const isAffordable = (layout: Layout): boolean => countCopies(current, layout) <= budget
   const complete = groupings(input, current)
   const best = withFewestSets(complete)
   if (isAffordable(best)) return withFewestSets([best, minimal])
   const limits = { tree: treeOf(input), current, budget }
-  const partial = [approach(input, best, isAffordable), minimal].map(
-    (layout) => plan({ ...input, current: dissolveSets(layout, limits) }).desired
+  const partial = [approach(input, best, isAffordable), minimal].map((layout) =>
+    plan({ ...input, current: dissolveSets(layout, limits) })
   )
   return withFewestSets([...complete, ...partial, minimal].filter(isAffordable))
 }
@@ -63,7 +71,6 @@ function groupings(input: PlanInput, model: Layout): readonly Layout[] {
   return [EXACT, WIDEST].map((tolerance) => {
     const sets = decompose({ tree, ring, current: remainsOf(input, model), tolerance })
     return plan({ ...input, current: matchPartitions(remainsOf(input, input.current), sets) })
-      .desired
   })
 }
 
@@ -99,5 +106,5 @@ function approach(
     return { ...input, current }
   }
   const count = firstIndex(ordered.length, (i) => !isAffordable(planReplicas(after(i + 1))))
-  return plan(after(count)).desired
+  return plan(after(count))
 }

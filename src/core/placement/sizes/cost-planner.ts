@@ -31,7 +31,7 @@ export interface LayoutInput extends PlanInput {
 
 export function planByCount(input: LayoutInput): Layout {
   const { settings, previous } = input
-  if (settings.placement !== 'sets') return plan({ ...input, current: previous ?? [] }).desired
+  if (settings.placement !== 'sets') return plan({ ...input, current: previous ?? [] })
   return previous === undefined ? regroup(input) : adaptSets(input, previous)
 }
 

@@ -10,7 +10,6 @@ import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { isServedVersion } from '../../../base/protocol/links/handshake.ts'
 import { STATUS_MOVES_MAX } from '../../../base/protocol/links/node-messages.ts'
 import { CHECK_MS, TICK_MS } from '../../../base/protocol/timing.ts'
-import type { CallOutcome } from '../../../client/routing/calls/types.ts'
 import type { RequestRouter } from '../../../client/routing/request-router.ts'
 import type { ReplicaServices } from '../../local-replicas/replica-services.ts'
 import type { Calendar } from '../../mesh/time/calendar.ts'
@@ -99,10 +98,10 @@ export class PlacementLoop {
   readonly onlyWhileServing = true
   readonly #deps: PlacementLoopDeps & NodeChecks & Pick<DelayHealth, 'isTooSlowToMerge'>
   readonly #membershipChanger: MembershipChanger
-  readonly #driver: PlacementDriver
   readonly #logChanger: LogChanger
   readonly #logSizes: LogSizes
-  /** Set while this node leads the system group. */
+  /** These two are dropped with the leadership of the system group, which outdates them. */
+  #activeDriver: PlacementDriver | undefined
   #delayTracker: DelayTracker | undefined
   #missingRoom: ReadonlyMap<NodeId, number> = new Map()
   #measureAt = 0
@@ -127,11 +126,15 @@ export class PlacementLoop {
       roomBytesOf: (node) => deps.limits.sizeFactor * health.roomBytesOf(node),
       snapshotsFrom: (node) => health.snapshotsFrom(node)
     }
-    this.#driver = new PlacementDriver(deps.limits.balanceAfterMs)
     this.#membershipChanger = new MembershipChanger(this.#deps)
     const logDeps = { ...this.#deps, ...deps.services, send: this.#send }
     this.#logChanger = new LogChanger(logDeps)
     this.#logSizes = new LogSizes(logDeps)
+  }
+
+  get #driver(): PlacementDriver {
+    this.#activeDriver ??= new PlacementDriver(this.#deps.limits.balanceAfterMs)
+    return this.#activeDriver
   }
 
   /** Undefined unless this node leads the system group. */
@@ -158,13 +161,11 @@ export class PlacementLoop {
       epoch: this.#deps.map()?.epoch ?? 0,
       led,
       moving: moving.map(({ group }) => group),
-      moves: detailed.slice(0, STATUS_MOVES_MAX).map(({ group, raft }) => {
-        return {
-          group,
-          members: reportedMembers(raft.configuration),
-          sentBytes: this.#deps.services.snapshots.sentBytes(group)
-        }
-      }),
+      moves: detailed.slice(0, STATUS_MOVES_MAX).map(({ group, raft }) => ({
+        group,
+        members: reportedMembers(raft.configuration),
+        sentBytes: this.#deps.services.snapshots.sentBytes(group)
+      })),
       waiting: this.#waiting
     }
   }
@@ -193,7 +194,7 @@ export class PlacementLoop {
       this.#logSizes.tick(map, now)
     }
     if (nodeReplicas.get(SYSTEM_GROUP)?.raft.committedInTerm !== true) {
-      this.#driver.reset()
+      this.#activeDriver = undefined
       this.#waiting = 0
       this.#delayTracker = undefined
       return
@@ -283,16 +284,11 @@ export class PlacementLoop {
     const { localClient } = this.#deps
     // A command that takes longer still takes effect, and the next step starts from the map.
     const options = { timeoutMs: TIMEOUT_MS_DEFAULT, trace: 'steward' }
-    const onOutcome = (outcome: CallOutcome<'mutate' | 'forward'>) =>
-      done(outcome.ok ? outcome.result : undefined)
-    if (operation.type === 'change-cluster')
-      localClient.call({ kind: 'mutate', group, operation }, options, onOutcome)
-    else
-      localClient.call(
-        { kind: 'forward', group, command: leaderCommand(operation) },
-        options,
-        onOutcome
-      )
+    const call =
+      operation.type === 'change-cluster'
+        ? ({ kind: 'mutate', group, operation } as const)
+        : ({ kind: 'forward', group, command: leaderCommand(operation) } as const)
+    localClient.call(call, options, (outcome) => done(outcome.ok ? outcome.result : undefined))
   }
 }
 

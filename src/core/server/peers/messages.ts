@@ -51,7 +51,7 @@ export class MessageHandler {
   onReceiving(peer: PeerId): void {
     const { detector, links, localTransport, peerLinks, relays, requestFrames } = this.#node
     if (peerLinks.link(peer) === undefined) return requestFrames.onReceiving(peer)
-    localTransport.receiving(peer)
+    localTransport.handlers?.receiving?.(peer)
     detector.onFrame(peer)
     links.onReceiving(peer)
     relays.progress.onReceiving(peer)
@@ -80,7 +80,8 @@ export class MessageHandler {
     detector.onFrame(peer)
     clockQueries.onActivity(peer)
     if (frame.kind === FRAME.reply) {
-      if (!forwarder.onReply(peer, frame.head, frame.body)) localTransport.frame(peer, bytes)
+      if (!forwarder.onReply(peer, frame.head, frame.body))
+        localTransport.handlers?.frame(peer, bytes, 'main')
     } else if (frame.kind === FRAME.nodeRelay) requestFrames.onNodeRelay(peer, frame, channel)
     else if (frame.kind === FRAME.health) detector.onMessage(peer, decodeHealth(frame))
     else if (frame.kind === FRAME.envelope) {

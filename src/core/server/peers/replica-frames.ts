@@ -8,16 +8,19 @@ import {
   decodeSnapshotChunk,
   INDEX_QUERIES,
   INDEX_REPLIES,
+  REMOVAL_QUERIES,
+  REMOVAL_REPLIES,
   SNAPSHOT_ORDER,
   SNAPSHOT_REPLY
 } from '../../../base/protocol/links/node-messages.ts'
-import { decodeEntryQuery, decodeEntryReply } from '../../integrity/lost-records/entry-frames.ts'
+import { decodeEntryReply, ENTRY_QUERY } from '../../integrity/lost-records/entry-frames.ts'
+import { decodeRowQuery, decodeRowReply, SNAPSHOT_REQUEST } from '../../integrity/repair-frames.ts'
 import type { LocalReplicas } from '../../local-replicas/local-replicas.ts'
 import type { ReplicaServices } from '../../local-replicas/replica-services.ts'
 import type { Mesh } from '../../mesh/mesh.ts'
 import { decodeGroupMessages } from '../../raft/codec.ts'
 import type { Entry } from '../../raft/types.ts'
-import type { FrameHandler, FrameHandlers } from '../../runtime/part.ts'
+import type { FrameHandlers } from '../../runtime/part.ts'
 import { checkEntry } from '../../state/log/log-entry.ts'
 
 interface ReplicaFramesDeps extends Mesh {
@@ -30,9 +33,7 @@ interface ReplicaFramesDeps extends Mesh {
 export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
   const { nodeReplicas, consistencyCheck, entryExchange, incoming, repairs, snapshots } =
     node.services
-  const onRepair: FrameHandler = (peer, frame) => repairs.onFrame(peer, frame)
-  const onRemoval: FrameHandler = (peer, { kind, head }) =>
-    node.localReplicas.onRemovalFrame(peer, kind, head)
+  const { localReplicas } = node
   return {
     raft(peer, { head, body }) {
       const [, batch] = asTuple(head, 2)
@@ -47,17 +48,21 @@ export function replicaFrames(node: ReplicaFramesDeps): FrameHandlers {
     snapshotReply: (_, { head }) => snapshots.reply(SNAPSHOT_REPLY.decode(head)),
     snapshotOrder: (peer, { head }) => snapshots.onOrder(peer, SNAPSHOT_ORDER.decode(head)),
     digests: (peer, { head }) => consistencyCheck.onDigests(peer, DIGESTS.decode(head)),
-    rowQuery: onRepair,
-    rowReply: onRepair,
-    snapshotRequest: onRepair,
-    entryQuery: (peer, frame) => entryExchange.onQuery(peer, decodeEntryQuery(frame)),
+    rowQuery: (peer, frame) => repairs.exchange.onQuery(peer, decodeRowQuery(frame)),
+    rowReply: (peer, frame) => repairs.exchange.onReply(peer, decodeRowReply(frame)),
+    snapshotRequest: (peer, { head }) =>
+      repairs.onSnapshotRequest(peer, SNAPSHOT_REQUEST.decode(head)),
+    entryQuery: (peer, { head }) => entryExchange.onQuery(peer, ENTRY_QUERY.decode(head)),
     entryReply(_, frame) {
       const reply = decodeEntryReply(frame)
       checkEntries(reply.entries, node.versions.own)
       entryExchange.onReply(reply)
     },
-    removalQuery: onRemoval,
-    removalReply: onRemoval
+    removalQuery: (peer, { head }) =>
+      localReplicas.onRemovalQueries(peer, REMOVAL_QUERIES.decode(head)),
+    removalReply(_, { head }) {
+      for (const reply of REMOVAL_REPLIES.decode(head)) localReplicas.onRemovalConfirmed(reply)
+    }
   }
 }
 

@@ -4,6 +4,7 @@ import { decodeNodeRecord, encodeNodeRecord } from '../../../../src/base/protoco
 import type { PlannedNode } from '../../../../src/core/placement/consistent-hashing/balancing.ts'
 import { plan, planSystem } from '../../../../src/core/placement/consistent-hashing/planner.ts'
 import { scaled } from '../../../scale.ts'
+import { planMoves } from './planned-moves.ts'
 
 const anyMachines = fc.array(
   fc.record({
@@ -31,9 +32,9 @@ test('replicas are spread over zones, then over machines, from any earlier place
   await fc.assert(
     fc.property(anyMachines, anyMachines, fc.constantFrom(1, 3, 5), (before, after, replicas) => {
       const settings = { partitions: 16, replicas }
-      const current = plan({ nodes: nodesOf(before), settings, current: [] }).desired
+      const current = plan({ nodes: nodesOf(before), settings, current: [] })
       const nodes = nodesOf(after)
-      const { desired } = plan({ nodes, settings, current })
+      const { desired } = planMoves({ nodes, settings, current })
       const zones = after.map(({ zone }, m) => zone || m)
       for (const ids of desired) {
         const machines = ids.map(machineOf)
@@ -49,14 +50,14 @@ test('replicas are spread over zones, then over machines, from any earlier place
 test('new processes take replicas only from their own machine, and the plan is stable', () => {
   const settings = { partitions: 64, replicas: 3 }
   const machines = (processes: number) => nodesOf(Array(3).fill({ zone: '', processes }))
-  const current = plan({ nodes: machines(1), settings, current: [] }).desired
+  const current = plan({ nodes: machines(1), settings, current: [] })
   const nodes = machines(4)
-  const { desired, moves } = plan({ nodes, settings, current })
+  const { desired, moves } = planMoves({ nodes, settings, current })
   for (const { add, remove } of moves) {
     expect(add.map(machineOf).sort()).toEqual(remove.map(machineOf).sort())
   }
   for (const { id } of nodes) expect(desired.filter((ids) => ids.includes(id))).toHaveLength(16)
-  expect(plan({ nodes, settings, current: desired }).desired).toEqual(desired)
+  expect(plan({ nodes, settings, current: desired })).toEqual(desired)
 })
 
 test('the system group survives the loss of the largest of three machines', () => {
@@ -91,7 +92,7 @@ test.each([[[4, 4, 4]], [[8, 2, 2]], [[8, 1, 1, 1]]])(
   'no machine of %j has a majority of five replicas',
   (counts) => {
     const nodes = nodesOf(counts.map((processes) => ({ zone: '', processes })))
-    const { desired } = plan({ nodes, settings: { partitions: 64, replicas: 5 }, current: [] })
+    const { desired } = planMoves({ nodes, settings: { partitions: 64, replicas: 5 }, current: [] })
     const shares = desired.flatMap((ids) => [...Map.groupBy(ids, machineOf).values()])
     expect(Math.max(...shares.map(({ length }) => length))).toBe(2)
   }

@@ -4,10 +4,10 @@ import {
   type PlannedNode,
   sharesOf
 } from '../../../../../src/core/placement/consistent-hashing/balancing.ts'
-import { type Plan, plan } from '../../../../../src/core/placement/consistent-hashing/planner.ts'
 import { initialPlacement } from '../../../../../src/core/placement/target.ts'
 import { longTest } from '../../../../long-test.ts'
 import { scaled } from '../../../../scale.ts'
+import { type Plan, planMoves } from '../planned-moves.ts'
 
 // The rules of `plan` hold for clusters that grow and shrink at random.
 
@@ -91,14 +91,14 @@ function replay(
   const { partitions } = start
   let { replicas } = start
   let nodes: readonly PlannedNode[] = nodesIn(start.zones)
-  let result = plan({ nodes, settings: { partitions, replicas }, current: [] })
+  let result = planMoves({ nodes, settings: { partitions, replicas }, current: [] })
   seen(nodes, result, { partitions, replicas })
   let next = nodes.length
   for (const event of history) {
     if ('join' in event) nodes = [...nodes, { id: `later-${next++}`, zone: event.join }]
     else if ('replicas' in event) replicas = event.replicas
     else if (nodes.length > 1) nodes = nodes.toSpliced(event.leave % nodes.length, 1)
-    result = plan({ nodes, settings: { partitions, replicas }, current: result.desired })
+    result = planMoves({ nodes, settings: { partitions, replicas }, current: result.desired })
     seen(nodes, result, { partitions, replicas })
   }
   return { nodes, result, replicas }
@@ -119,8 +119,8 @@ test('the plan does not depend on the order of the nodes', async () => {
       const { nodes, result, replicas } = replay(start, history, () => undefined)
       const settings = { partitions: start.partitions, replicas }
       const current = result.desired.map((list) => list.slice(1))
-      const again = plan({ nodes, settings, current })
-      expect(plan({ nodes: nodes.toReversed(), settings, current })).toEqual(again)
+      const again = planMoves({ nodes, settings, current })
+      expect(planMoves({ nodes: nodes.toReversed(), settings, current })).toEqual(again)
     }),
     { numRuns: scaled(50, 100) }
   )
@@ -131,7 +131,7 @@ test('replanning an executed plan yields no moves', async () => {
     fc.property(anyCluster, (start) => {
       const { nodes, result, replicas } = replay(start, [], () => undefined)
       const settings = { partitions: start.partitions, replicas }
-      const again = plan({ nodes, settings, current: result.desired })
+      const again = planMoves({ nodes, settings, current: result.desired })
       expect(again).toEqual({ desired: result.desired, moves: [] })
     }),
     { numRuns: scaled(50, 100) }
@@ -156,10 +156,10 @@ test('a join moves at most 1.2 times the ideal share, and only to the joiner', a
     fc.property(evenCluster, fc.nat(), (start, pick) => {
       const { partitions, replicas, zones } = start
       const settings = { partitions, replicas }
-      const before = plan({ nodes: nodesIn(zones), settings, current: [] })
+      const before = planMoves({ nodes: nodesIn(zones), settings, current: [] })
       const joiner = { id: 'joiner', zone: zones[pick % zones.length] ?? '' }
       const nodes = [...nodesIn(zones), joiner]
-      const after = plan({ nodes, settings, current: before.desired })
+      const after = planMoves({ nodes, settings, current: before.desired })
       check(nodes, after, start)
       expect(after.moves.filter(({ add }) => add.join() !== 'joiner')).toEqual([])
       const ideal = (partitions * replicas) / nodes.length
@@ -176,10 +176,10 @@ test('removing a node moves only its own replicas', async () => {
       const { partitions, replicas } = start
       const settings = { partitions, replicas }
       const nodes = nodesIn(start.zones)
-      const before = plan({ nodes, settings, current: [] })
+      const before = planMoves({ nodes, settings, current: [] })
       const leaver = nodes[pick % nodes.length]?.id ?? ''
       const rest = nodes.filter(({ id }) => id !== leaver)
-      const after = plan({ nodes: rest, settings, current: before.desired })
+      const after = planMoves({ nodes: rest, settings, current: before.desired })
       check(rest, after, start)
       expect(after.moves.filter(({ remove }) => remove.join() !== leaver)).toEqual([])
       const held = before.desired.filter((list) => list.includes(leaver)).length
@@ -194,7 +194,7 @@ test('a node with a higher weight gets more replicas', () => {
     { id: 'a', zone: '', weight: 2 },
     ...['b', 'c', 'd'].map((id) => ({ id, zone: '' }))
   ]
-  const result = plan({ nodes, settings: { partitions: 100, replicas: 1 }, current: [] })
+  const result = planMoves({ nodes, settings: { partitions: 100, replicas: 1 }, current: [] })
   const loads = loadsOf(result.desired)
   expect(loads.get('a')).toBeGreaterThanOrEqual(40)
   expect(loads.get('b')).toBeLessThanOrEqual(22)
@@ -212,17 +212,17 @@ test('a small zone holds every partition, and the other zones share evenly', () 
 longTest('a thousand nodes are planned within a second', () => {
   const nodes = nodesIn(Array.from({ length: 1_000 }, (_, i) => `zone ${i % 5}`))
   const settings = { partitions: 4_096, replicas: 3 }
-  const first = plan({ nodes: nodes.slice(0, 100), settings, current: [] })
+  const first = planMoves({ nodes: nodes.slice(0, 100), settings, current: [] })
   // Takes the best CPU time of three runs, since the machine may be busy.
   const took = [1, 2, 3].map(() => {
     const before = process.cpuUsage().user
-    plan({ nodes, settings, current: [] })
+    planMoves({ nodes, settings, current: [] })
     return (process.cpuUsage().user - before) / 1_000
   })
   expect(Math.min(...took)).toBeLessThan(1_000)
-  check(nodes, plan({ nodes, settings, current: [] }), settings)
+  check(nodes, planMoves({ nodes, settings, current: [] }), settings)
   const joined = nodes.slice(0, 101)
-  check(joined, plan({ nodes: joined, settings, current: first.desired }), settings)
+  check(joined, planMoves({ nodes: joined, settings, current: first.desired }), settings)
 })
 
 test('the initial placement has 1, 3 or 5 system replicas and unique ids', () => {

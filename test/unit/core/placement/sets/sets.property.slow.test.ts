@@ -13,6 +13,7 @@ import { pick } from '../../../../../src/testing/simulation/draws.ts'
 import { scaled, seeds } from '../../../../scale.ts'
 import { nodeRecord } from '../../../../support/state/cluster-maps.ts'
 import { DrivenMap } from '../driven-map.ts'
+import { planMoves } from '../planned-moves.ts'
 
 // Goal: on any topology, sets keep the planner's rules and its limit on copies, and come to rest.
 
@@ -41,7 +42,7 @@ function inputOf({ map, layout }: DrivenMap): PlanInput {
 }
 
 function expectRulesHold(cluster: DrivenMap): void {
-  expect(plan(inputOf(cluster)).moves).toEqual([])
+  expect(planMoves(inputOf(cluster)).moves).toEqual([])
   expectSpread(cluster)
 }
 
@@ -72,7 +73,7 @@ test.each(seeds(scaled(6, 200)))('random joins, removals and losses: seed %i', (
     expect(targetOf({ ...map, nodes: map.nodes.toReversed() })).toEqual(targetOf(map))
     const copies = cluster.settle()
     expect(copies, 'no replica is copied in vain').toBe(countCopies(current, cluster.layout))
-    const minimal = plan({ ...inputOf(cluster), current }).desired
+    const minimal = plan({ ...inputOf(cluster), current })
     expect(copies).toBeLessThanOrEqual(2 * countCopies(current, minimal))
     expectRulesHold(cluster)
   }
