@@ -13,7 +13,7 @@ export const cpuMs = (): number => totalMs(process.cpuUsage())
 export const eventLoopBusyMs: BusyMs = () => performance.now() - performance.nodeTiming.idleTime
 
 /** Only Linux has /proc, and reading it fails when the process has no file descriptor left. */
-function ifAvailable<T>(read: () => T): T | undefined {
+export function ifAvailable<T>(read: () => T): T | undefined {
   try {
     return read()
   } catch (error) {

@@ -68,7 +68,7 @@ export class Erasure {
     return state.history.settings.version < version ? version : undefined
   }
 
-  /** Begins to delete them, unless that is done or an earlier run has yet to end. */
+  /** Starts `deleteUnusedKeys` for `version`, unless that has run already or is still running. */
   #hasDeletedUnusedKeys(version: number): boolean {
     const { deleteUnusedKeys } = this.#deps
     const latest = this.#unusedKeys

@@ -235,7 +235,7 @@ export class LocalReplicas implements LogListener, PartitionOwners {
     // The replicas were opened with the placements of a map that may be outdated by now.
     this.#updatePlacements()
     const { logBorn } = identity()
-    if (!logBorn && services.log.groups().length > 0) maps.updateIdentity(() => ({ logBorn: true }))
+    if (!logBorn && services.log.groups().length > 0) maps.updateIdentity({ logBorn: true })
   }
 
   /** False while a log is closed, or is damaged and may not have read its layout. */

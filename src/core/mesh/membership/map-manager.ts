@@ -156,7 +156,7 @@ export class MapManager {
     }
     if (joins) {
       const { clusterId } = map
-      this.updateIdentity(() => ({ clusterId }))
+      this.updateIdentity({ clusterId })
       if (map.epoch === 1) this.#initialPeers = new Set(membership.others)
       logger.log('info', 'joined the cluster', { clusterId, nodes: map.nodes.length })
       this.open(map, () => {})
@@ -227,10 +227,9 @@ export class MapManager {
     })
   }
 
-  updateIdentity(change: (identity: Identity) => Partial<Identity>): void {
+  updateIdentity(changes: Partial<Identity>): void {
     const { membership, disk } = this.#deps
-    const { identity } = membership
-    membership.setIdentity(saveIdentity(disk, { ...identity, ...change(identity) }))
+    membership.identity = saveIdentity(disk, { ...membership.identity, ...changes })
   }
 }
 

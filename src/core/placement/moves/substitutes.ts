@@ -1,3 +1,4 @@
+import { Tally } from '../../../base/platform/tally.ts'
 import { logOf } from '../../../base/protocol/cluster/log-placement.ts'
 import type { ClusterMap, Placement } from '../../../base/protocol/cluster/map.ts'
 import { type LogId, type NodeId, SYSTEM_GROUP } from '../../../base/protocol/ids.ts'
@@ -15,9 +16,6 @@ import { CopyRoom } from './copy-room.ts'
  * for a time that doubles with each such copy, from this one.
  */
 const AVOID_MS_MIN = 30_000
-
-/** The number of partitions that each node is to hold. */
-type Loads = Map<NodeId, number>
 
 /**
  * Chooses other nodes for the moves whose own cannot take a replica. For a move that only evens out
@@ -118,8 +116,9 @@ export class Substitutes {
   }
 
   #substituteAll(map: ClusterMap, planned: Target): Target {
-    const loads: Loads = new Map()
-    addLoad(loads, layoutOf(map, planned).flat(), 1)
+    // The number of partitions that each node is to hold.
+    const loads = new Tally()
+    for (const node of layoutOf(map, planned).flat()) loads.add(node, 1)
     let target: Map<LogId, readonly NodeId[]> | undefined
     // Partitions that move together get the same nodes, so that their log need not split further.
     const moves = Map.groupBy(
@@ -131,8 +130,8 @@ export class Substitutes {
       const wanted = planned.get(first.group) ?? []
       const nodes = this.#substitute(map, placements, wanted, loads)
       if (nodes === wanted) continue
-      addLoad(loads, wanted, -placements.length)
-      addLoad(loads, nodes, placements.length)
+      for (const node of wanted) loads.add(node, -placements.length)
+      for (const node of nodes) loads.add(node, placements.length)
       target ??= new Map(planned)
       for (const { group } of placements) target.set(group, nodes)
     }
@@ -144,7 +143,7 @@ export class Substitutes {
     map: ClusterMap,
     placements: readonly Placement[],
     wanted: readonly NodeId[],
-    loads: Loads
+    loads: Tally
   ): readonly NodeId[] {
     const placement = placements[0] as Placement
     const log = logOf(placement)
@@ -159,7 +158,7 @@ export class Substitutes {
     if (!wanted.some(isAvoided)) return wanted
     const costOf = ({ id, weight = 1 }: PlannedNode): number => {
       if (members.includes(id) || voters.includes(id)) return this.unusable.has(id) ? -1 : -2
-      return (loads.get(id) ?? 0) / weight
+      return loads.of(id) / weight
     }
     const candidates = candidateNodes(map.nodes).toSorted((a, b) => costOf(a) - costOf(b))
     const best = replaceNodes(map, wanted, isAvoided, candidates)
@@ -191,10 +190,6 @@ function replaceNodes(
     chosen[i] = substitutes.find(isSuitable) ?? node
   }
   return chosen.map(({ id }) => id)
-}
-
-function addLoad(loads: Loads, nodes: readonly NodeId[], partitions: number): void {
-  for (const node of nodes) loads.set(node, (loads.get(node) ?? 0) + partitions)
 }
 
 /** Waiting is better than putting another replica into a zone or onto a machine. */

@@ -1,3 +1,4 @@
+import { Tally } from '../../../base/platform/tally.ts'
 import { logOf } from '../../../base/protocol/cluster/log-placement.ts'
 import type { Placement } from '../../../base/protocol/cluster/map.ts'
 import type { ClusterView } from '../../../base/protocol/cluster/view.ts'
@@ -127,11 +128,10 @@ function nodesOf(
   partitions: readonly GroupStatus[],
   majorities: Majorities
 ): readonly NodeStatus[] {
-  const leads = new Map<string, number>()
-  const replicas = new Map<string, number>()
+  const [leads, replicas] = [new Tally(), new Tally()]
   for (const partition of partitions) {
-    if (partition.leader !== null) increment(leads, partition.leader)
-    for (const { node } of partition.replicas) increment(replicas, node)
+    if (partition.leader !== null) leads.add(partition.leader, 1)
+    for (const { node } of partition.replicas) replicas.add(node, 1)
   }
   const reachable = map.nodes
     .filter(({ id, state }) => state !== 'removed' && majorities.isReachable(id))
@@ -163,14 +163,11 @@ function nodesOf(
     reachable: majorities.isReachable(id),
     ...problemsOf(id),
     disk: full.includes(id) ? 'full' : low.includes(id) ? 'low' : 'ok',
-    leads: leads.get(id) ?? 0,
-    replicas: replicas.get(id) ?? 0,
-    ...versionOf(versions?.get(id))
+    leads: leads.of(id),
+    replicas: replicas.of(id),
+    ...(versions?.has(id) && { version: versions.get(id) as number })
   }))
 }
-
-const versionOf = (version: number | undefined): { readonly version?: number } =>
-  version === undefined ? {} : { version }
 
 function clockOf({ map, unrecordedOffsetMs }: ClusterView): Pick<ClusterStatus, 'clock'> {
   if (unrecordedOffsetMs !== undefined) return { clock: { offsetMs: unrecordedOffsetMs } }
@@ -182,8 +179,4 @@ function upgradeOf({ map, versions }: ClusterView): { readonly upgradeTo?: numbe
   const nodes = map.nodes.filter(({ state }) => state !== 'removed')
   const upgradeTo = Math.min(...nodes.map(({ id }) => versions?.get(id) ?? 0))
   return nodes.length > 0 && upgradeTo > map.clusterVersion ? { upgradeTo } : {}
-}
-
-function increment(counts: Map<string, number>, id: string): void {
-  counts.set(id, (counts.get(id) ?? 0) + 1)
 }

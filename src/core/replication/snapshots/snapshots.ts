@@ -256,12 +256,9 @@ export class Snapshots {
   }
 
   #delayRetry(replica: LogReplica, to: ReplicaId): void {
-    const retries = this.#retries.get(replica) ?? new Map<ReplicaId, Retry>()
+    const retries = this.#retries.getOrInsertComputed(replica, () => new Map<ReplicaId, Retry>())
     const waitMs = Math.min(PAUSE_MS.max, 2 * (retries.get(to)?.waitMs ?? PAUSE_MS.min / 2))
-    this.#retries.set(
-      replica,
-      retries.set(to, { at: this.#deps.clock.monotonic() + waitMs, waitMs })
-    )
+    retries.set(to, { at: this.#deps.clock.monotonic() + waitMs, waitMs })
   }
 
   #send(

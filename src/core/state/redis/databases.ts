@@ -14,12 +14,13 @@ import {
 } from '../../../base/protocol/encoding/layout.ts'
 import { struct } from '../../../base/protocol/encoding/struct.ts'
 import { type KeySpan, spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
-import type { Section, SweepSections } from '../../../base/protocol/redis/databases.ts'
 import {
   hasExpiryHeader,
   prefixOfSection,
   SECTION_ROOTS,
   SECTIONS,
+  type Section,
+  type SweepSections,
   sectionOfKey
 } from '../../../base/protocol/redis/databases.ts'
 

@@ -26,8 +26,7 @@ import {
   ROUND_MEMBERS_MAX,
   TRANSACTION_OPERATIONS_MAX
 } from '../../../base/protocol/limits.ts'
-import type { KeySpan } from '../../../base/protocol/reads/scan.ts'
-import { KEY_SPAN } from '../../../base/protocol/reads/scan.ts'
+import { KEY_SPAN, type KeySpan } from '../../../base/protocol/reads/scan.ts'
 import { isWithin } from '../../../base/protocol/reads/watch.ts'
 import { readPageChanges, writePageChanges } from '../../../base/protocol/redis/pages.ts'
 import type { Hold, WriteHold } from '../keys/holds.ts'
