@@ -409,14 +409,16 @@ export const RAFT_MUTANTS: readonly Mutant[] = [
     ]
   },
   {
-    id: 'M7832',
-    description: 'a leader refuses strong reads while it transfers its leadership',
-    detectedBy: 'test/simulation/cluster/leadership-transfer.slow.test.ts',
+    id: 'M9120',
+    description: 'a deferred follower counts as having stored the entries that are held back',
+    detectedBy: 'test/unit/core/raft/swarm.slow.test.ts',
     edits: [
       {
-        file: 'src/core/replication/reads/read-index.ts',
-        from: '!log.mayRead',
-        to: '!log.mayServe'
+        file: 'src/core/raft/leader.ts',
+        from: 'voter === self ? log.persisted : (progress.get(voter)?.match ?? 0)',
+        to:
+          'voter === self || (progress.get(voter)?.deferredAfter ?? Infinity) < log.last\n' +
+          '        ? log.persisted\n        : (progress.get(voter)?.match ?? 0)'
       }
     ]
   }

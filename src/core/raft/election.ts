@@ -142,6 +142,33 @@ export function handleVoteRequest(core: Core, request: VoteRequest): void {
     core.electionElapsed = 0
     core.vote = request.from
   }
+  if (!preVote || request.term <= core.term) return
+  if (granted) yieldToRival(core, request)
+  else if (shouldCampaignInstead(core, request)) {
+    probe('raft: campaigns in place of a follower with a shorter log')
+    campaign(core)
+  }
+}
+
+/**
+ * A deferred follower lacks committed entries, so it cannot use its turn to campaign. A replica that
+ * has them and has lost the leader too takes that turn, instead of waiting for its own.
+ */
+function shouldCampaignInstead(core: Core, { from, lastIndex, lastTerm }: VoteRequest): boolean {
+  const { log, leader, role, electionElapsed, delayedAt, options } = core
+  if (core.isPassive || role === 'candidate' || log.isUpToDate(lastIndex, lastTerm)) return false
+  const isSilent = electionElapsed - delayedAt >= options.electionTicks * quorumSlowdown(core)
+  if (leader === 0 ? core.fastCampaignsLeft === 0 : !isSilent) return false
+  // Another campaign would split the vote if the sender can still win.
+  const decides = isQuorum(log.configurations.voterSets, (one) => one === from || one === core.self)
+  return decides || lastIndex < log.commit
+}
+
+/** Several replicas may take the same turn. The longest log keeps it, and then the lowest id. */
+function yieldToRival(core: Core, { from, lastIndex, lastTerm }: VoteRequest): void {
+  const { role, log, self } = core
+  const isEqual = lastIndex === log.last && lastTerm === log.lastTerm
+  if (role === 'pre-candidate' && (!isEqual || from < self)) becomeFollower(core, core.term, 0)
 }
 
 /** Ignores replies that do not belong to the current campaign. */

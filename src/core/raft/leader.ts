@@ -13,6 +13,7 @@ import {
   quorumSlowdown,
   send
 } from './core.ts'
+import { isBatchFull, releaseFollowers } from './deferral.ts'
 import { entryBytes } from './log.ts'
 import {
   advanceMatch,
@@ -60,6 +61,8 @@ export function appendEntry(core: Core, kind: EntryKind, data: Uint8Array): Inde
   core.log.append(entry)
   leaderState.uncommittedBytes += entryBytes(entry)
   leaderState.busy = true
+  // Whoever proposes an entry without commands waits for particular followers to store it.
+  if (kind !== 'command' || isBatchFull(core)) releaseFollowers(core)
   if (kind === 'configuration')
     syncProgress(core, leaderState, { next: entry.index, recentActive: true })
   return entry.index
@@ -252,6 +255,7 @@ export function transferLeadership(core: Core, to: ReplicaId): void {
   leaderState.transferTo = to
   leaderState.hasSentTimeoutNow = false
   leaderState.transferElapsed = 0
+  releaseFollowers(core)
   maybeSendTimeoutNow(core, leaderState, to)
 }
 

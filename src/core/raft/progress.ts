@@ -26,11 +26,20 @@ export interface Progress {
    */
   hasLargeProbe: boolean
   sentCommit: Index
+  consentsToDeferral: boolean
+  /** Later entries are held back, unless an append is sent anyway; see deferral.ts. */
+  deferredAfter: Index
   readonly inflight: Inflight
 }
 
+export const NOT_DEFERRED: Index = Number.POSITIVE_INFINITY
+
+export const isDeferred = ({ deferredAfter }: Progress): boolean => deferredAfter !== NOT_DEFERRED
+
 export interface ProgressView {
   readonly match: Index
+  /** How many committed entries the follower lacks, apart from those that the leader holds back. */
+  readonly lag: number
   readonly next: Index
   readonly state: ProgressState
   readonly recentActive: boolean
@@ -46,6 +55,8 @@ export function newProgress(next: Index, recentActive: boolean): Progress {
     forceAppend: true,
     hasLargeProbe: false,
     sentCommit: 0,
+    consentsToDeferral: false,
+    deferredAfter: NOT_DEFERRED,
     inflight: new Inflight()
   }
 }

@@ -12,6 +12,7 @@ import {
   newCore,
   send
 } from './core.ts'
+import { deferFollowers, defersFollowers, handleConsent, releaseFollowers } from './deferral.ts'
 import {
   campaign,
   countOwnVote,
@@ -118,6 +119,15 @@ export class Raft {
         return
       case 'transfer':
         if (core.role === 'leader') transferLeadership(core, input.to)
+        return
+      case 'deferral-consent':
+        handleConsent(core, input.from, input.consents)
+        return
+      case 'defer-followers':
+        deferFollowers(core)
+        return
+      case 'release-followers':
+        releaseFollowers(core)
         return
       case 'step-down':
         if (core.role !== 'follower') becomeFollower(core, core.term, 0)
@@ -308,6 +318,10 @@ export class Raft {
     return isTransferring(this.#core)
   }
 
+  get defersFollowers(): boolean {
+    return defersFollowers(this.#core)
+  }
+
   /** An immutable value. The same object is returned until the status changes. */
   get status(): Status {
     if (!isCurrent(this.#status, this.#core)) this.#status = statusOf(this.#core)
@@ -336,8 +350,9 @@ export class Raft {
   progress(replica: ReplicaId): ProgressView | undefined {
     const found = this.#core.leaderState?.progress.get(replica)
     if (found === undefined) return undefined
-    const { match, next, state, recentActive } = found
-    return { match, next, state, recentActive }
+    const { match, next, state, recentActive, deferredAfter } = found
+    const lag = Math.max(0, Math.min(this.commit, deferredAfter) - match)
+    return { match, lag, next, state, recentActive }
   }
 
   #mayDeliver(): boolean {

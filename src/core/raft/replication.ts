@@ -47,7 +47,8 @@ export function sentToAll({ leaderState, log }: Core): Index {
 function mayAppend(core: Core, to: ReplicaId, progress: Progress): boolean {
   if (progress.state === 'snapshot' || progress.paused) return false
   if (!hasCommittedInTerm(core) && !core.log.configurations.isVoter(to)) return false
-  return progress.forceAppend || (progress.next <= core.log.last && !isFull(core, progress))
+  if (progress.forceAppend) return true
+  return progress.next <= Math.min(core.log.last, progress.deferredAfter) && !isFull(core, progress)
 }
 
 function isFull(core: Core, { state, inflight, hasLargeProbe }: Progress): boolean {

@@ -181,6 +181,11 @@ export type Input =
   | { readonly type: 'leader-gone' }
   /** Transfers leadership once `to` has caught up. Aborted after one election timeout. */
   | { readonly type: 'transfer'; readonly to: ReplicaId }
+  /** Whether the follower `from` may be deferred; see deferral.ts. */
+  | { readonly type: 'deferral-consent'; readonly from: ReplicaId; readonly consents: boolean }
+  /** Until they are released, new entries go only to a quorum that has all committed ones. */
+  | { readonly type: 'defer-followers' }
+  | { readonly type: 'release-followers' }
   /** Gives up leadership, for example because the state is damaged. */
   | { readonly type: 'step-down' }
   | {

@@ -98,6 +98,7 @@ export class FollowerReads {
   /** Serves the read once its index is applied, or redirects it to the leader. */
   read(read: LocalRead): void {
     this.count++
+    this.#options.indexQueries.withdrawConsent()
     const { replica, index, responder, run } = read
     const view = replica.tryRead()
     if (view === undefined) responder.respond(redirectToLeader(replica))
@@ -163,6 +164,7 @@ export class FollowerReads {
   /** The time since the state of `replica` was last known to be current. */
   stalenessMs(replica: Replica): number {
     this.count++
+    this.#options.indexQueries.withdrawConsent()
     const { staleness, state, raft } = replica
     staleness.needsRefresh = true
     // A sole voter is always current.

@@ -1,5 +1,5 @@
 import { assert } from '../../base/platform/assert.ts'
-import type { Clock, TimeDeps } from '../../base/platform/clock.ts'
+import type { Clock, TimeDeps, Timers } from '../../base/platform/clock.ts'
 import { probe } from '../../base/platform/code-probe.ts'
 import type { DiskFault } from '../../base/platform/disk.ts'
 import { logOf, placementOf } from '../../base/protocol/cluster/log-placement.ts'
@@ -97,6 +97,7 @@ export interface NodeReplicasOptions extends TimeDeps {
 /** All replicas of a node. Batches their work per event-loop turn into one log write and sync. */
 export class NodeReplicas implements LogDeps {
   readonly clock: Clock
+  readonly timers: Timers
   readonly trusted: TrustedClock
   readonly log: NodeLog
   readonly diskSpace: DiskSpace
@@ -132,6 +133,7 @@ export class NodeReplicas implements LogDeps {
   constructor(options: NodeReplicasOptions) {
     this.#options = options
     this.clock = options.clock
+    this.timers = options.timers
     this.trusted = options.trusted
     this.log = options.log
     this.cache = options.cache
@@ -149,7 +151,11 @@ export class NodeReplicas implements LogDeps {
       askLeader: (node, group, stamp) => options.outbox.requestClose(node, group, stamp)
     })
     this.resolver = options.observer?.wrapResolver(options.transactions) ?? options.transactions
-    this.watches = new Watches({ ...options, get: (group) => this.get(group) })
+    this.watches = new Watches({
+      ...options,
+      get: (group) => this.get(group),
+      onPoll: () => this.indexQueries.withdrawConsent()
+    })
     this.readIndex = new ReadIndex({
       clock: options.clock,
       timers: options.timers,
@@ -323,7 +329,10 @@ export class NodeReplicas implements LogDeps {
     const isHeartbeatTick = this.#ticks % this.#options.limits.heartbeatTicks === 0
     const now = this.clock.monotonic()
     const isSyncLate = this.syncAgeMs > ELECTION_MS
-    const appliesInBatches = this.#shouldApplyInBatches()
+    const { isBusy, isObserved } = this.#activitySinceLastTick()
+    // Applying several entries in a row is cheaper, because the state stays in the CPU cache.
+    const appliesInBatches = isBusy && !isObserved
+    if (appliesInBatches) probe('replication: followers apply in batches')
     for (const replica of this.#replicas.values()) replica.tick()
     for (const log of this.#logs.values()) {
       log.raft.deliverInBatches(appliesInBatches, log.states.size)
@@ -333,17 +342,14 @@ export class NodeReplicas implements LogDeps {
       log.tick(isHeartbeatTick)
     }
     this.readIndex.tick(now)
-    this.indexQueries.tick(now, isHeartbeatTick)
+    this.indexQueries.tick(now, isHeartbeatTick, isObserved)
     this.watches.tick(now)
     this.closer.tick()
     this.#scheduleTurn()
   }
 
-  /**
-   * Applying several entries of a group in a row is cheaper, because its state stays in the CPU
-   * cache. Followers do that while the node is busy and nobody reads or watches their state.
-   */
-  #shouldApplyInBatches(): boolean {
+  /** The node is observed if a read or a watch may have used the state of a follower. */
+  #activitySinceLastTick(): { readonly isBusy: boolean; readonly isObserved: boolean } {
     const { counts, followerReads, watches } = this
     const before = this.#lastTick
     const entries = counts.partitionEntriesApplied
@@ -351,8 +357,7 @@ export class NodeReplicas implements LogDeps {
     this.#lastTick = { entries, reads }
     const isObserved = reads > before.reads || watches.waiting > 0
     const isBusy = entries - before.entries >= this.#options.limits.busyEntriesPerTick
-    if (isBusy && !isObserved) probe('replication: followers apply in batches')
-    return isBusy && !isObserved
+    return { isBusy, isObserved }
   }
 
   /** The follower's side of ReadIndex: whether the local replica still follows the sender. */
@@ -440,7 +445,7 @@ export class NodeReplicas implements LogDeps {
 
   /** Runs `work` outside the entry that is being applied. */
   afterTurn(work: () => void): void {
-    this.#options.timers.soon(() => {
+    this.timers.soon(() => {
       if (!this.#stopped) work()
     })
   }
@@ -448,7 +453,7 @@ export class NodeReplicas implements LogDeps {
   #scheduleTurn(): void {
     if (this.#turnDue || this.#stopped) return
     this.#turnDue = true
-    this.#options.timers.soon(() => {
+    this.timers.soon(() => {
       this.#turnDue = false
       if (!this.#stopped) this.#endTurn()
     })
@@ -469,7 +474,7 @@ export class NodeReplicas implements LogDeps {
     if (this.#batches.length === 0 || this.#commitDue) return
     // The followers' path is the longer one, so their frames leave before the leader writes.
     this.#commitDue = true
-    this.#options.timers.afterOutput(this.#commit)
+    this.timers.afterOutput(this.#commit)
   }
 
   readonly #commit = (): void => {
@@ -504,7 +509,7 @@ export class NodeReplicas implements LogDeps {
   /** This turn sends the follower's acknowledgement. It applies its entries in the next one. */
   #applyAfterSending(log: LogReplica): void {
     probe('replication: a follower acknowledges before it applies')
-    this.#options.timers.nextTurn(() => this.#resumeDelivery(log))
+    this.timers.nextTurn(() => this.#resumeDelivery(log))
   }
 
   #resumeDelivery(log: LogReplica): void {

@@ -15,7 +15,7 @@ export interface GroupStatus {
   readonly commit: Index
   readonly lastIndex: Index
   /** Returns undefined for the leader itself. */
-  readonly progress: (replica: ReplicaId) => ProgressView | undefined
+  readonly progress: (replica: ReplicaId) => Omit<ProgressView, 'lag'> | undefined
   readonly isDamaged: (node: NodeId) => boolean
   /** Whether the node is reachable, and its disk responds. */
   readonly isWorking: (node: NodeId) => boolean

@@ -1,4 +1,5 @@
 import { assert } from '../../../base/platform/assert.ts'
+import type { Timers } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import type { LogChange } from '../../../base/protocol/cluster/log-change.ts'
 import type { Placement } from '../../../base/protocol/cluster/map.ts'
@@ -41,6 +42,7 @@ import { LargeWrites } from '../writes/large-writes.ts'
 import { withoutEarlyLogChange } from '../writes/log-change-order.ts'
 import { EntryPrefetcher, exceedsBacklog } from './entry-prefetcher.ts'
 import { ReplicaLocations } from './replica-locations.ts'
+import { ThriftyLeader } from './thrifty-leader.ts'
 import { type PersistBatch, UnsyncedBatches } from './unsynced-batches.ts'
 
 /*
@@ -74,6 +76,7 @@ export type SnapshotReceived = Extract<Input, { readonly type: 'snapshot-receive
 
 /** What the replica of a log needs from its node. */
 export interface LogDeps extends ReplicaDeps {
+  readonly timers: Timers
   readonly trusted: TrustedClock
   readonly log: NodeLog
   readonly links: LinkTimes
@@ -163,6 +166,7 @@ export class LogReplica implements ReplicaLog {
   #deferred: readonly Entry[] = []
   #awaitsRows = false
   readonly #prefetcher: EntryPrefetcher
+  readonly #thriftyLeader: ThriftyLeader
 
   constructor({ placement, id, raft, states, parent }: LogOptions, deps: LogDeps) {
     this.group = placement.group
@@ -178,6 +182,13 @@ export class LogReplica implements ReplicaLog {
     this.lockTable = new LockTable(this, deps.resolver, now)
     this.pessimisticLocks = new PessimisticLocks(this, this.lockTable, now)
     this.#prefetcher = new EntryPrefetcher(deps.cache, () => this.#onRowsFetched())
+    this.#thriftyLeader = new ThriftyLeader({
+      clock: deps.clock,
+      timers: deps.timers,
+      raft,
+      proposals: this.#proposals,
+      markDirty: () => deps.markDirty(this)
+    })
     if (parent === undefined) this.#matchReplicas()
     else {
       this.#isDormant = true
@@ -384,6 +395,11 @@ export class LogReplica implements ReplicaLog {
 
   /** Proposes a step of this log's split or merge. Calls `done` when it is applied or lost. */
   proposeChange(change: LogChange, done: () => void): void {
+    // Deferred entries get an append of their own, or `withoutEarlyLogChange` would cut this off.
+    if (this.raft.defersFollowers) {
+      this.#thriftyLeader.release()
+      this.#handleAllReady()
+    }
     const bytes = leaderCommand({ type: 'change-log', ...change })
     const responder = { respond: done, isExpired: () => false }
     const write = { bytes, command: decodeCommand(bytes), responder, submit: done }
@@ -414,9 +430,10 @@ export class LogReplica implements ReplicaLog {
 
   /** Ends a turn: submits the turn's proposal and handles every Ready. */
   advance(): void {
+    this.#thriftyLeader.advance()
     do {
       if (!this.#collectsCommands) this.#proposeCommands()
-      for (let ready = this.#nextReady(); ready; ready = this.#nextReady()) this.#handleReady(ready)
+      this.#handleAllReady()
       this.#checkLeadership()
       this.largeWrites.release()
     } while (this.#nextProposal !== undefined && !this.#collectsCommands)
@@ -523,6 +540,7 @@ export class LogReplica implements ReplicaLog {
       proposal.index = result.index
       proposal.proposedAt = this.#deps.clock.monotonic()
       this.#proposals.push(proposal)
+      this.#thriftyLeader.onProposed(proposal)
       this.#deps.counts.entryCommands.observe(proposal.size)
     } else if (result.reason === 'overloaded')
       proposal.respondAll((group) => this.#overloaded(group))
@@ -575,6 +593,10 @@ export class LogReplica implements ReplicaLog {
       if (error.index >= this.raft.status.firstIndex) throw error
       return this.#nextReady()
     }
+  }
+
+  #handleAllReady(): void {
+    for (let ready = this.#nextReady(); ready; ready = this.#nextReady()) this.#handleReady(ready)
   }
 
   #handleReady(ready: Ready): void {

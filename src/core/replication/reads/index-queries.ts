@@ -1,7 +1,13 @@
 import type { Clock } from '../../../base/platform/clock.ts'
 import { probe } from '../../../base/platform/code-probe.ts'
 import { RecentSpans } from '../../../base/platform/metrics.ts'
-import type { GroupId, LogId, NodeId, ReplicaId } from '../../../base/protocol/ids.ts'
+import {
+  type GroupId,
+  type LogId,
+  type NodeId,
+  type ReplicaId,
+  SYSTEM_GROUP
+} from '../../../base/protocol/ids.ts'
 import type { IndexQuery, IndexReply } from '../../../base/protocol/links/node-messages.ts'
 import { ABSENT_MS, CHECK_MS, REPLY_MS } from '../../../base/protocol/timing.ts'
 import type { Index, Term } from '../../raft/types.ts'
@@ -19,6 +25,10 @@ import { failAll, IndexedRead, isAddressedInTerm, type ReadIndex } from './read-
 const APPLY_MS_MAX = 50
 /** Ids from this one on mark a query as idle. */
 const IDLE_ID_MIN = 2 ** 48
+/** From this one on, they also consent to deferral. Every other query withdraws that consent. */
+const CONSENTING_ID_MIN = 2 ** 49
+/** A node consents once it has served no follower read and no watch for this long. */
+const UNOBSERVED_MS = 3_000
 
 type Reply = (index: Index) => void
 
@@ -77,6 +87,8 @@ interface SentBatch extends Batch {
  *
  * Staleness is measured by a strong read that reads nothing, and counts from the start of that
  * read. So neither a slow network nor a deposed leader can make a state look newer than it is.
+ *
+ * The queries also tell the leader whether it may defer this follower (log/thrifty-leader.ts).
  */
 export class IndexQueries {
   /** Recent intervals from a query for strong reads to its reply. */
@@ -93,6 +105,8 @@ export class IndexQueries {
   readonly #idleReplies: (readonly [Index, Reply])[] = []
   #lastId = 0
   #idleDueAt = 0
+  #observedAt = Number.NEGATIVE_INFINITY
+  #hasConsented = false
 
   constructor(deps: IndexQueriesDeps) {
     this.#deps = deps
@@ -145,26 +159,49 @@ export class IndexQueries {
     const includesIdle = isHeartbeatTick && now >= this.#idleDueAt
     if (includesIdle) this.#idleDueAt = now + CHECK_MS
     for (const log of this.#deps.logs()) {
-      const host = log.get(log.group)
-      // A follower's query confirms the leader's term, so only a working replica may send one.
-      if (!host?.hasState || log.isDormant || log.leaderNode === undefined) continue
+      const host = workingHostOf(log)
+      if (host === undefined) continue
       let isIdle = true
       for (const { staleness } of log.replicas()) {
         isIdle &&= !staleness.needsRefresh
         staleness.needsRefresh = false
       }
       if (isIdle && !includesIdle) continue
-      const read = measurementOf(log, now)
-      if (log.isLeader) this.#deps.readIndex.request(host, read)
+      if (log.isLeader) this.#deps.readIndex.request(host, measurementOf(log, now))
+      else if (!isIdle) this.#measure(log, host, 0)
+      else if (log.group === SYSTEM_GROUP || now - this.#observedAt < UNOBSERVED_MS)
+        this.#measure(log, host, IDLE_ID_MIN)
       else {
-        const id = ++this.#lastId + (isIdle ? IDLE_ID_MIN : 0)
-        this.#send(batchOf(log, [this.#indexed(host, read)], true), id, ABSENT_MS)
+        this.#hasConsented = true
+        this.#measure(log, host, CONSENTING_ID_MIN)
       }
     }
   }
 
+  #measure(log: MeasuredLog, host: ReplicaPort, idMin: number): void {
+    const read = this.#indexed(host, measurementOf(log, this.#deps.clock.monotonic()))
+    this.#send(batchOf(log, [read], true), idMin + ++this.#lastId, ABSENT_MS)
+  }
+
+  /** Call when a read or a watch arrives. The leaders then send what they have deferred. */
+  withdrawConsent(): void {
+    if (!this.#hasConsented) return
+    this.#hasConsented = false
+    this.#observedAt = this.#deps.clock.monotonic()
+    for (const log of this.#deps.logs()) {
+      const host = workingHostOf(log)
+      if (host !== undefined && !log.isLeader) this.#measure(log, host, IDLE_ID_MIN)
+    }
+    this.#deps.scheduleTurn()
+  }
+
   onQuery(node: NodeId, query: IndexQuery): void {
-    const { nonce, id } = query
+    const { nonce, id, group, from } = query
+    const log = this.#deps.hostOf(group)?.log
+    if (log !== undefined && isAddressedInTerm(log, query)) {
+      log.raft.step({ type: 'deferral-consent', from, consents: id >= CONSENTING_ID_MIN })
+      if (log.raft.hasWork) this.#deps.advance(group)
+    }
     this.answer(query, (index) => this.#deps.reply(node, { nonce, id, index }), id >= IDLE_ID_MIN)
   }
 
@@ -239,7 +276,11 @@ export class IndexQueries {
     this.#deps.advance(log.group)
   }
 
-  tick(now: number, isHeartbeatTick: boolean): void {
+  tick(now: number, isHeartbeatTick: boolean, isObserved: boolean): void {
+    if (isObserved) {
+      this.#observedAt = now
+      this.withdrawConsent()
+    }
     this.failOverdue(now)
     this.#measureLogs(now, isHeartbeatTick)
     this.#sendIdleReplies()
@@ -264,6 +305,12 @@ export class IndexQueries {
     this.#sent.delete(id)
     failAll(batch)
   }
+}
+
+/** A follower's query confirms the leader's term, so only a working replica may send one. */
+function workingHostOf(log: MeasuredLog): ReplicaPort | undefined {
+  const host = log.get(log.group)
+  return host?.hasState && !log.isDormant && log.leaderNode !== undefined ? host : undefined
 }
 
 function batchOf(log: LogPort, reads: PendingRead[], isMeasurement: boolean): Batch {

@@ -50,6 +50,7 @@ interface WatchesOptions extends TimeDeps {
   /** The memory that the store uses for the locations of values. */
   readonly locationBytes?: () => number
   readonly get: (group: GroupId) => Replica | undefined
+  readonly onPoll: () => void
 }
 
 /** A long poll whose range has not changed yet. */
@@ -273,6 +274,7 @@ export class Watches {
 
   /** Replies as soon as there is something to report, or after `holdMs`. */
   poll(request: WatchQuery, responder: Responder): void {
+    this.#options.onPoll()
     if (this.#limiter.waiting >= POLLS_MAX) responder.respond(tooManyWatches())
     else this.#runInTime(responder, () => this.#examine(request, responder))
   }

@@ -130,7 +130,7 @@ function canTakeOver(leader: LogReplica, successor: ReplicaId): boolean {
   const { status } = leader.raft
   const progress = leader.raft.progress(successor)
   if (status.transferring || !status.committedInTerm || progress === undefined) return false
-  return progress.recentActive && progress.match >= status.commit
+  return progress.recentActive && progress.lag === 0
 }
 
 /**
@@ -197,11 +197,11 @@ export class LeaderEvictor implements Part {
       if (!voter || id === replica.id || !this.#node.peerLinks.mayLead(node, replica.group))
         continue
       if (!isStopping && isAboutToLeave(replica, node)) continue
-      const stored = replica.raft.progress(id)?.match ?? 0
+      const progress = replica.raft.progress(id)
       // Writes wait during each attempt, and attempts with a lagging voter could fail for ever.
-      if (!isStopping && stored < replica.raft.commit) continue
+      if (!isStopping && progress?.lag !== 0) continue
       // A slow disk is the last choice.
-      const match = this.#node.health.isSlow(node) ? -1 : stored
+      const match = this.#node.health.isSlow(node) ? -1 : (progress?.match ?? 0)
       if (best === undefined || match > best.match) best = { id, match }
     }
     return best?.id

@@ -199,8 +199,8 @@ function followerLag(replicas: Iterable<LogPort>): Readonly<Record<NodeId, numbe
     for (const { replica, node } of raft.configuration.members) {
       // Assume no lag for a follower that has not answered this leader yet, because its match index
       // is unknown.
-      const match = raft.progress(replica)?.match || raft.commit
-      if (match < raft.commit) lag[node] = (lag[node] ?? 0) + raft.commit - match
+      const progress = raft.progress(replica)
+      if (progress?.match && progress.lag > 0) lag[node] = (lag[node] ?? 0) + progress.lag
     }
   }
   return lag

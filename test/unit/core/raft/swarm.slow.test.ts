@@ -7,9 +7,9 @@ import { InvariantChecker } from '../../../support/raft/invariants.ts'
 import { RandomMembershipChanges } from './membership-changes.ts'
 
 // Swarm testing: each seed picks its own mix of message faults, slow disks, crashes, network
-// partitions, snapshots, transfers and membership changes. Raft must stay safe throughout. Once the
-// faults end, the group must make progress and converge, and removed replicas must be able to
-// leave.
+// partitions, snapshots, transfers, deferred followers and membership changes. Raft must stay safe
+// throughout. Once the faults end, the group must make progress and converge, even if nobody
+// releases the deferred followers, and removed replicas must be able to leave.
 
 const ROUNDS = 100
 const STEPS = 250
@@ -29,6 +29,9 @@ const ACTIONS = [
   'step-down',
   'leader-gone',
   'campaign',
+  'defer-followers',
+  'release-followers',
+  'deferral-consent',
   'change-members',
   'announce-members'
 ] as const
@@ -49,6 +52,9 @@ const BASE_WEIGHTS: Readonly<Record<Action, number>> = {
   'step-down': 1,
   'leader-gone': 1,
   campaign: 4,
+  'defer-followers': 20,
+  'release-followers': 4,
+  'deferral-consent': 20,
   'change-members': 8,
   'announce-members': 4
 }
@@ -207,6 +213,15 @@ class Swarm {
       case 'campaign':
         group.step(id, { type: action })
         return
+      case 'defer-followers':
+      case 'release-followers':
+        group.step((group.leader() ?? node).id, { type: action })
+        return
+      case 'deferral-consent': {
+        const consents = this.#random.below(4) > 0
+        group.step((group.leader() ?? node).id, { type: action, from: id, consents })
+        return
+      }
       case 'deliver':
       case 'overtake':
       case 'duplicate':
