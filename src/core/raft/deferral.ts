@@ -1,4 +1,3 @@
-import { probe } from '../../base/platform/code-probe.ts'
 import type { ReplicaId } from '../../base/protocol/ids.ts'
 import { type Core, mayChangeConfiguration } from './core.ts'
 import { isDeferred, NOT_DEFERRED } from './progress.ts'
@@ -44,9 +43,7 @@ export function handleConsent({ leaderState }: Core, from: ReplicaId, consents: 
   const progress = leaderState?.progress.get(from)
   if (progress === undefined) return
   progress.consentsToDeferral = consents
-  if (consents || !isDeferred(progress)) return
-  probe('raft: a deferred follower withdraws its consent')
-  progress.deferredAfter = NOT_DEFERRED
+  if (!consents) progress.deferredAfter = NOT_DEFERRED
 }
 
 /** Deferred entries must leave before they are evicted, or they would be read back from disk. */

@@ -9,6 +9,7 @@ import { DEFERRAL_MS_MAX, LATE_MS_MAX } from '../../../src/core/replication/log/
 import type { Replica } from '../../../src/core/replication/replica.ts'
 import type { Responder } from '../../../src/core/replication/replies.ts'
 import type { SimulatedNode } from '../../../src/testing/simulation/node.ts'
+import type { SimulatedCluster } from '../../support/simulation/simulated-cluster.ts'
 import { PARTITIONS, ReadFixture, serverOf } from '../harness/read-fixture.ts'
 import { logsOn } from './fixture.ts'
 
@@ -21,19 +22,25 @@ const SYNC_MS = 2
 const PUT_MS = 4 * HOP_MS + SYNC_MS
 
 const logOn = (node: SimulatedNode): LogReplica => logsOn(node)[0] as LogReplica
+const replicaOn = (node: SimulatedNode): Replica => logOn(node).get(GROUP) as Replica
 const lastIndexOn = (node: SimulatedNode): number => logOn(node).raft.status.lastIndex
 
 /** One log, to which a caller writes without a pause. */
-class BusyLog extends ReadFixture {
-  readonly leader = this.leaderOf(KEY)
-  readonly followers = this.followersOf(KEY)
+class BusyLog {
+  readonly cluster: SimulatedCluster
+  readonly leader: SimulatedNode
+  readonly followers: ReturnType<ReadFixture['followersOf']>
   isWriting = true
   /** The partition's index after the last put. */
   applied = 0
+  readonly #fixture: ReadFixture
   #putMs: number[] = []
 
   constructor(nodes = 3) {
-    super(nodes, { checksInvariants: false })
+    this.#fixture = new ReadFixture(nodes, { checksInvariants: false })
+    this.cluster = this.#fixture.cluster
+    this.leader = this.#fixture.leaderOf(KEY)
+    this.followers = this.#fixture.followersOf(KEY)
     this.cluster.network.delay = () => HOP_MS
     this.#write()
     this.cluster.run(2 * TICK_MS)
@@ -43,7 +50,7 @@ class BusyLog extends ReadFixture {
     const { sim } = this.cluster
     const startedAt = sim.now
     const operation = { type: 'put', key: utf8(KEY), value: utf8('value') } as const
-    this.client.call({ kind: 'mutate', operation }, { timeoutMs: 10_000 }, (outcome) => {
+    this.#fixture.client.call({ kind: 'mutate', operation }, { timeoutMs: 10_000 }, (outcome) => {
       assert(outcome.ok)
       this.#putMs.push(sim.now - startedAt)
       this.applied = outcome.applied
@@ -90,7 +97,7 @@ test('the last entry reaches a deferred follower soon', () => {
   log.isWriting = false
   log.cluster.run(PUT_MS)
   expect(lastIndexOn(follower)).toBeLessThan(lastIndexOn(log.leader))
-  const hasApplied = () => log.replicaOf(follower, KEY)?.state.applied.index === log.applied
+  const hasApplied = () => replicaOn(follower).state.applied.index === log.applied
   expect(log.msUntil(hasApplied)).toBeLessThan(DEFERRAL_MS_MAX)
 })
 
@@ -128,31 +135,26 @@ test('nobody is deferred while commits take long', () => {
 
 describe('a deferred follower', () => {
   type Read = (log: BusyLog, node: SimulatedNode, responder: Responder) => void
-  const replicaOn = (log: BusyLog, node: SimulatedNode) => log.replicaOf(node, KEY) as Replica
 
-  const watch: Read = (log, node, responder) => {
-    const positions = [{ group: GROUP, after: replicaOn(log, node).position }]
+  const watch: Read = (_, node, responder) => {
+    const positions = [{ group: GROUP, after: replicaOn(node).position }]
     const query = { span: spanOfPrefix(utf8('unused')), bytesMax: 1_000, holdMs: 20_000, positions }
     serverOf(node).nodeReplicas.watches.poll(query, responder)
   }
   const READS: Record<string, Read> = {
-    strong: (log, node, responder) => {
+    strong: (_, node, responder) => {
       const strong = { ...responder, allowsFollower: true } as const
-      const replica = replicaOn(log, node)
+      const replica = replicaOn(node)
       replica.read('strong', strong, () =>
         serverOf(node).nodeReplicas.followerReads.serveStrong(replica, utf8(KEY), strong)
       )
     },
     session: (log, node, responder) => {
       const read = { key: utf8(KEY), index: log.applied }
-      serverOf(node).nodeReplicas.followerReads.readSession(replicaOn(log, node), read, responder)
+      serverOf(node).nodeReplicas.followerReads.readSession(replicaOn(node), read, responder)
     },
-    eventual: (log, node, responder) =>
-      serverOf(node).nodeReplicas.followerReads.readEventual(
-        replicaOn(log, node),
-        utf8(KEY),
-        responder
-      )
+    eventual: (_, node, responder) =>
+      serverOf(node).nodeReplicas.followerReads.readEventual(replicaOn(node), utf8(KEY), responder)
   }
 
   function expectEveryEntry(log: BusyLog, follower: SimulatedNode, ms: number): void {
