@@ -57,7 +57,7 @@ export class FollowerReads {
     if (view === undefined || record === 'leader') return responder.respond(replica.notLeader())
     probe('replication: a follower serves a strong read')
     const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
-    responder.respond(ok(view.applied, encodeRead(record, now)))
+    responder.respond(ok(view.applied, encodeRead(record, now, replica.state.lastCreation)))
   }
 
   /** Replies immediately. The reply's `waitMs` carries the staleness. */
@@ -228,7 +228,7 @@ function serveSessionRead(
   }
   const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
   if (record?.expiresAt === undefined || now < record.expiresAt) {
-    responder.respond(ok(view.applied, encodeRead(record, now)))
+    responder.respond(ok(view.applied, encodeRead(record, now, replica.state.lastCreation)))
   } else if (replica.isLeader) replica.leaderReads.serve(key, responder)
   else responder.respond(redirectToLeader(replica))
 }

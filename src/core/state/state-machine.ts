@@ -164,6 +164,7 @@ export class StateMachine {
     this.barriers = new Barriers(backupRows, time)
     this.#keys = new Keys(this.backups, this.#hash, this.history, {
       count: meta?.keys ?? 0,
+      appliedIndex: meta?.index ?? 0,
       databases: meta?.databases
     })
     const chunkTables = { ...options, hash: this.#hash, keys: this.#keys, stamps }
@@ -249,6 +250,10 @@ export class StateMachine {
   /** Includes expired keys that have not been swept yet. */
   get keyCount(): number {
     return this.#keys.count
+  }
+
+  get lastCreation(): Index {
+    return this.#keys.lastCreation
   }
 
   get quarantine(): Table['quarantine'] {

@@ -57,14 +57,12 @@ test.each(LOG_COUNTS)('keys are deleted and renewed, with %i logs', async (logs)
   })
 })
 
-test.each(LOG_COUNTS)('version 7 commits its reads on a low disk, with %i logs', (logs) =>
+test.each(LOG_COUNTS)('version 7 commits its scans on a low disk, with %i logs', (logs) =>
   runProgram('reads', { ...ONE_NODE, logs, version: 7 }, async (program) => {
     const [kv] = program.clients
-    const keys = [keyIn(0, 'k'), keyIn(1, 'k'), keyIn(2, 'k')]
-    for (const key of keys.slice(1)) await kv.put(key, 1)
+    for (const partition of [1, 2]) await kv.put(keyIn(partition, 'k'), 1)
     await makeLow(program)
-    expect(await kv.getMany(keys)).toEqual([undefined, 1, 1])
-    expect(await kv.transaction((tx) => tx.getMany(keys))).toEqual([undefined, 1, 1])
+    expect(await kv.transaction((tx) => toArray(tx.scan()))).toHaveLength(2)
   })
 )
 

@@ -31,6 +31,8 @@ interface KeyRead {
   readonly text: string
   /** 0 if the key was absent. */
   readonly revision: number
+  readonly applied: number
+  readonly absentSince: number
 }
 
 type Completion = Decision | { readonly type: 'failed' | 'unknown' }
@@ -263,16 +265,17 @@ export class TransactionWorkload implements Workload {
     observed: readonly KeyRead[],
     completion: (completion: Completion) => void
   ): void {
-    // An absent key may have been created and deleted in between.
-    if (observed.some(({ revision }) => revision === 0))
-      return this.#commit(caller, { checks: observed.map(revisionCheck), writes: [] }, completion)
     const keys = observed.map(({ key }) => key)
     this.#readAllOf(caller, keys, (again) => {
       if (again === undefined) {
         completion({ type: 'failed' })
         return
       }
-      const moved = observed.some(({ revision }, i) => revision !== again[i]?.revision)
+      const moved = observed.some((first, i) => {
+        const second = again[i] as KeyRead
+        if (first.revision !== second.revision) return true
+        return first.revision === 0 && second.absentSince > first.applied
+      })
       completion(moved ? { type: 'aborted', why: 'moved' } : { type: 'committed', results: [] })
     })
   }
@@ -312,9 +315,9 @@ export class TransactionWorkload implements Workload {
     this.#call(caller, get, (outcome) => {
       if (!outcome.ok || outcome.kind !== 'get') done(undefined)
       else {
-        const { record } = outcome
+        const { record, applied, absentSince = Number.POSITIVE_INFINITY } = outcome
         const text = record === undefined ? '' : (utf8Text(record.value) ?? '?')
-        done({ key, text, revision: record?.revision ?? 0 })
+        done({ key, text, revision: record?.revision ?? 0, applied, absentSince })
       }
     })
   }

@@ -28,6 +28,7 @@ export interface Program {
   /** Faults do not affect its clock and timers. */
   readonly runtime: Runtime
   readonly cluster: SimulatedCluster
+  readonly scheduler: Scheduler
   readonly clients: readonly [KeyMesh, KeyMesh, ...KeyMesh[]]
   /** Runs `use` in the current process of a random client, and gives up if a fault kills that. */
   inAnyClient(use: (kv: KeyMesh) => Promise<void>): Promise<void>
@@ -70,6 +71,7 @@ function programOf(cluster: SimulatedCluster, scheduler: Scheduler, runtime: Run
   return {
     runtime,
     cluster,
+    scheduler,
     clients: cluster.clients.map((client) => open(client)) as [KeyMesh, KeyMesh],
     async inAnyClient(use) {
       const index = Math.floor(runtime.random() * cluster.clients.length)

@@ -3,7 +3,7 @@ import { type ValueOf, varint } from '../encoding/layout.ts'
 import { struct } from '../encoding/struct.ts'
 import type { ReplicaId } from '../ids.ts'
 import { type Attributes, encodeAttributes, readAttributes } from '../keys/attributes.ts'
-import { VALUE_BYTES_MAX } from '../limits.ts'
+import { LOG_NUMBER_MAX, VALUE_BYTES_MAX } from '../limits.ts'
 
 export interface ReadRecord {
   readonly value: Uint8Array
@@ -26,6 +26,11 @@ export const OBSERVED_EXPIRY = struct({ revision: varint, expiresAt: varint })
 interface ReadResponse {
   readonly record?: ReadRecord
   readonly observedExpiry?: ObservedExpiry
+  /**
+   * Set only for an absent key: it has been absent at least since this log index. Snapshot reads
+   * use this to detect a key that was created and deleted between two reads.
+   */
+  readonly absentSince?: number
 }
 
 interface StoredRecord {
@@ -44,7 +49,7 @@ const HAS_ATTRIBUTES = 8
 /**
  * Encodes the body of an `ok` reply to `get`. The first byte selects the layout:
  *
- *   0       absent; a node of version 7 adds a log index
+ *   0       absent: optionally `absentSince`
  *   1       revision · value to the end
  *   1 | 2   revision · expiresInMs · expiresAt · value to the end
  *   4       observed expiry: revision · expiresAt
@@ -52,8 +57,15 @@ const HAS_ATTRIBUTES = 8
  *
  * It is written by hand for speed.
  */
-export function encodeRead(record: StoredRecord | undefined, now: number): Uint8Array {
-  if (record === undefined) return ABSENT
+export function encodeRead(
+  record: StoredRecord | undefined,
+  now: number,
+  absentSince?: number
+): Uint8Array {
+  if (record === undefined) {
+    if (absentSince === undefined) return ABSENT
+    return new ByteWriter(12).u8(0).varint(absentSince).finish()
+  }
   const { value, revision, expiresAt, attributes } = record
   const writer = new ByteWriter(value.length + 24)
   const present = attributes === undefined ? PRESENT : PRESENT | HAS_ATTRIBUTES
@@ -71,10 +83,13 @@ export function decodeRead(bytes: Uint8Array): ReadResponse {
   const reader = new ByteReader(bytes)
   const flags = reader.u8()
   switch (flags) {
-    case 0:
-      if (reader.remaining > 0) reader.varint()
+    case 0: {
+      if (reader.remaining === 0) return {}
+      const absentSince = reader.varint()
+      if (absentSince > LOG_NUMBER_MAX) throw new Malformed(`log index ${absentSince} is too large`)
       reader.end()
-      return {}
+      return { absentSince }
+    }
     case PRESENT: {
       const revision = reader.varint()
       return { record: { value: readValue(reader), revision } }

@@ -8,7 +8,7 @@ import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
 import type { AbortCause, ObservedGroup, RequestOptions } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import { checkSnapshot } from './read-checks.ts'
-import { mapWithLogReads, type ReadQuery, readAll } from './read-keys.ts'
+import { type ReadQuery, readAll } from './read-keys.ts'
 import { TransactionRetries } from './transaction-retries.ts'
 import {
   distinct,
@@ -90,7 +90,7 @@ function* readAndValidate(loop: TransactionRetries, keys: readonly Uint8Array[])
 /**
  * Turns strong reads into a snapshot, for which it may have to repeat them, in the end under locks.
  * If their check fails even then, a transaction validates them. That is the last resort, because
- * other transactions' pending writes often block it. Version 7 has no other way.
+ * other transactions' pending writes often block it.
  */
 export function* validateReads(loop: TransactionRetries, first: ReadSet): Validation {
   let isLocked = false
@@ -99,7 +99,7 @@ export function* validateReads(loop: TransactionRetries, first: ReadSet): Valida
     if (!checked.ok) return checked
     if (checked.verdict === 'current') return { ok: true, reads, groups: groupsOf(reads) }
     let why: AbortCause = 'moved'
-    if (isLocked || mapWithLogReads(loop.context) === undefined) {
+    if (isLocked) {
       probe('operations: a transaction validates a snapshot')
       const outcome = yield* loop.transact({ checks: revisionChecks(reads.values()), writes: [] })
       if (!outcome.ok) return outcome

@@ -15,7 +15,7 @@ import type { GroupId } from '../../../base/protocol/ids.ts'
 import { groupsIn, hasPartition } from '../../../base/protocol/keys/partition-set.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
 import { inRequests, type Origin } from './log-reads.ts'
-import { mapWithLogReads } from './read-keys.ts'
+import { mapWithLogReads, readAll } from './read-keys.ts'
 import type { TransactionRetries } from './transaction-retries.ts'
 import type { ReadKey, ReadSet } from './transaction-steps.ts'
 
@@ -59,9 +59,8 @@ function latestOf(reads: readonly (ReadKey | ReadCheck)[]): number | undefined {
 /** Whether nothing has changed since it was read. It asks each log once, and stores nothing. */
 export function* checkReads(loop: TransactionRetries, { keys, scanned }: Reads): Judged {
   const map = mapWithLogReads(loop.context)
-  if (keys.size + scanned.length === 0) return { ok: true, verdict: 'current' }
-  // The leaders of version 7 check only the reads of a commit.
-  if (map === undefined || scanned.some(isDigestRange)) return { ok: true, verdict: 'unknown' }
+  if (scanned.some(isDigestRange)) return { ok: true, verdict: 'unknown' }
+  if (map === undefined) return yield* readAgain(loop, keys)
   return yield* askLeaders(loop, map, [...keys.values().flatMap(checksOfKey), ...scanned])
 }
 
@@ -97,3 +96,35 @@ function groupOfCheck(check: WorkCheck, { settings }: ClusterMap): GroupId {
 
 const sizeOf = (check: WorkCheck): number =>
   check.type === 'range' ? rangeCheckSize(check) : check.key.length
+
+/** The leaders of version 7 check no reads, and a commit fails at a barrier or on a full disk. */
+function* readAgain(loop: TransactionRetries, first: ReadSet): Judged {
+  const keys = Array.from(first.values(), ({ key }) => key)
+  const second = yield* readAll(loop, { keys, consistency: 'strong' })
+  if (!second.ok) return second
+  if (!hasSameRevisions(first, second.reads)) return { ok: true, verdict: 'moved' }
+  return { ok: true, verdict: isUnchanged(first, second.reads) ? 'current' : 'unknown' }
+}
+
+/**
+ * Whether no key changed between two rounds of reads. Revisions never repeat, so comparing them
+ * suffices for existing keys. A missing key must have been absent since the first round.
+ */
+function isUnchanged(first: ReadSet, second: ReadSet): boolean {
+  for (const [name, { record, applied }] of first) {
+    const { absentSince = Number.POSITIVE_INFINITY } = second.get(name) ?? {}
+    if (record === undefined && absentSince > applied) return false
+  }
+  return hasSameRevisions(first, second)
+}
+
+/**
+ * Whether each key has the same revision in both read sets. Unlike `isUnchanged`, does not detect a
+ * key that was created and deleted between the reads.
+ */
+export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
+  return [...first].every(([name, { record }]) => {
+    const now = second.get(name)
+    return now !== undefined && now.record?.revision === record?.revision
+  })
+}

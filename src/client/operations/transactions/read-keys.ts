@@ -94,8 +94,8 @@ class KeyReader {
       loop.call({ kind: 'get', key, consistency, holder: loop.holder })
     return inParallel(all, GETS_IN_FLIGHT_MAX, get, (outcome, index) => {
       if (!outcome.ok) return outcome.failure
-      const { record, group, applied } = outcome
-      this.#add({ ...(all[index] as Alone), record, group, applied })
+      const { record, group, applied, absentSince } = outcome
+      this.#add({ ...(all[index] as Alone), record, group, applied, absentSince })
       return this.#excess()
     })
   }

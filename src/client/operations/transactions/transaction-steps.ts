@@ -88,6 +88,7 @@ export interface ReadKey {
   readonly record: ReadRecord | undefined
   readonly group: GroupId
   readonly applied: number
+  readonly absentSince?: number | undefined
   readonly origin?: Origin | undefined
 }
 
@@ -194,14 +195,6 @@ export function revisionChecks(reads: Iterable<ReadKey>): readonly KeyCheck[] {
     key,
     revision: record?.revision ?? 0
   }))
-}
-
-/** It does not detect a key that was created and deleted between the reads. */
-export function hasSameRevisions(first: ReadSet, second: ReadSet): boolean {
-  return [...first].every(([name, { record }]) => {
-    const now = second.get(name)
-    return now !== undefined && now.record?.revision === record?.revision
-  })
 }
 
 export function checkRequestSize(request: TransactionRequest, otherBytes = 0): Failure | undefined {

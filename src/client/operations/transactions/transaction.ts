@@ -33,6 +33,7 @@ import type {
 import type { CallContext } from '../call-context.ts'
 import { anchorToClaim } from './busy-keys.ts'
 import { groupsOf, type ValidReads, validateReads } from './consistent-get.ts'
+import { hasSameRevisions } from './read-checks.ts'
 import { readAll } from './read-keys.ts'
 import {
   encodeStoredReads,
@@ -45,7 +46,6 @@ import {
   checkRequestSize,
   checkResultSize,
   distinct,
-  hasSameRevisions,
   holds,
   keyModesOf,
   nameOfKey,

@@ -88,7 +88,7 @@ export function readGet({ reply, route, call }: Answer): CallOutcome<'get'> {
   const { applied, body, waitMs } = reply
   const { group } = route
   const stalenessMs = consistencyOf(call.operation) === 'eventual' ? waitMs : 0
-  const { record, observedExpiry } = decodeRead(body)
+  const { record, observedExpiry, absentSince } = decodeRead(body)
   const observed = observedExpiryOf(call, route)
   const isExpired =
     record !== undefined && observed !== undefined && isKnownExpired(record, observed)
@@ -100,7 +100,8 @@ export function readGet({ reply, route, call }: Answer): CallOutcome<'get'> {
     group,
     applied,
     observedExpiry,
-    stalenessMs
+    stalenessMs,
+    absentSince
   }
 }
 

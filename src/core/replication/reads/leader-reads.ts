@@ -30,10 +30,14 @@ interface LeaderReplica extends ReplicaPort {
   awaitView(request: HeldRequest): void
 }
 
-/** `applied` is saved because the state may advance while the read waits for a transaction's status. */
+/**
+ * The values of `applied` and `absentSince` when `key` was read. They are saved because the state
+ * may advance while the read waits for a transaction's status.
+ */
 interface ReadSource {
   readonly key: Uint8Array
   readonly applied: Index
+  readonly absentSince: Index
 }
 
 interface KeyResponder extends Responder {
@@ -121,7 +125,7 @@ export class LeaderReads {
     const { holder } = responder
     if (holder !== undefined) this.#replica.log.pessimisticLocks.beforeRead(key, holder)
     const read = view.get(key, holder)
-    const source = { key, applied: view.applied }
+    const source = { key, applied: view.applied, absentSince: this.#replica.state.lastCreation }
     if (!isObstacle(read)) return this.#respond(read, source, responder)
     const retry = (): void => this.get(key, responder)
     if (read.type !== 'intent') return this.waitFor(read, responder, retry)
@@ -139,7 +143,7 @@ export class LeaderReads {
     }
     if (record?.expiresAt === undefined || now < record.expiresAt) {
       responder.onRecord?.(record)
-      responder.respond(ok(source.applied, encodeRead(record, now)))
+      responder.respond(ok(source.applied, encodeRead(record, now, source.absentSince)))
       return
     }
     this.#expire(source.key, responder)
@@ -179,7 +183,7 @@ export class LeaderReads {
     else if (state.transactions.holderOf(key) !== undefined) this.#expire(key, responder)
     else {
       responder.onRecord?.(read)
-      responder.respond(ok(view.applied, encodeRead(read, state.time)))
+      responder.respond(ok(view.applied, encodeRead(read, state.time, state.lastCreation)))
     }
   }
 }

@@ -119,6 +119,11 @@ export interface ChangeRecorder extends PageRecorder, FlushRecorder {
 export class Keys {
   /** The number of stored keys, including expired and flushed ones that await their sweep. */
   count: number
+  /**
+   * No key has been created after this index, so an absent one has been absent since. A client of
+   * version 7 compares two reads by it. It is only in memory, and may differ between replicas.
+   */
+  lastCreation: number
   listener: ChangeListener | undefined
   recentWrites: RecentWrites | undefined
   readonly expiries: ExpiryIndex
@@ -135,6 +140,7 @@ export class Keys {
     history: ChangeRecorder,
     saved: {
       readonly count: number
+      readonly appliedIndex: number
       readonly databases?: SavedDatabases | undefined
     }
   ) {
@@ -145,6 +151,7 @@ export class Keys {
     this.leases = new LeaseIndex(table, hash)
     this.pages = new Pages(table, hash, history)
     this.count = saved.count
+    this.lastCreation = saved.appliedIndex
     this.databases = new RedisDatabases(saved.databases, history)
   }
 
@@ -392,6 +399,7 @@ export class Keys {
       return
     }
     this.expiries.runs.onWrite(key)
+    if (next.created === next.revision) this.lastCreation = context.index
     const record = encodeRecord(rowKey, next)
     this.#write(rowKey, stored, record)
     const change = { position, rowKey, record, revision: next.revision, expired: false }

@@ -90,10 +90,10 @@ test('getMany: strong reads form a snapshot, and others are independent', async 
   const { store, kv, settle } = open()
   store.write(put('a', '1'), put('b', '2'))
   expect(await settle(kv.getMany(['b', 'c', 'a', 'b']))).toEqual([2, undefined, 1, 2])
-  expect(store.operations).toHaveLength(3 + 1)
+  expect(store.operations).toHaveLength(6)
   const eventual = kv.getMany<number>(['a', 'c', 'a'], { consistency: 'eventual' })
   expect(await settle(eventual)).toEqual([1, undefined, 1])
-  expect(store.operations.slice(4)).toMatchObject([
+  expect(store.operations.slice(6)).toMatchObject([
     { consistency: 'eventual' },
     { consistency: 'eventual' }
   ])
@@ -177,7 +177,13 @@ test('transaction: a read-only attempt is validated, and retried after a change'
     return a + (await account(tx, 'b'))
   })
   expect(await settle(sum)).toBe(2)
-  expect(store.transactions).toMatchObject(Array(2).fill({ writes: [], checks: [{}, {}] }))
+  expect(store.transactions).toEqual([])
+  store.reportsQuietSince = false
+  expect(await settle(kv.transaction((tx) => tx.getMany(['x', 'y'])))).toEqual([
+    undefined,
+    undefined
+  ])
+  expect(store.transactions).toMatchObject([{ writes: [], checks: [{}, {}] }])
   const { length } = store.operations
   expect(await settle(kv.transaction((tx) => tx.get('a')))).toBe(2)
   expect(store.operations).toHaveLength(length + 1)
@@ -257,6 +263,7 @@ test('transaction: the timeout covers all attempts and reports the outcome', asy
   store.faultRates = { abort: 0, unknown: 100, fail: 0 }
   const unknown = settle(transfer(kv, 1))
   await expect(unknown).rejects.toMatchObject({ code: 'unknown_outcome', retryable: false })
+  store.reportsQuietSince = false
   const reading = kv.transaction((tx) => tx.getMany(['x', 'y']), { timeout: 500 })
   await expect(settle(reading)).rejects.toMatchObject({ outcome: 'not_applied' })
 })
@@ -280,6 +287,19 @@ test('txn: a decoding error after a write is not reported as not_applied', async
   expect(store.text('a')).toBe('1')
   const read = kv.txn({ ops: [{ get: 'odd' }] })
   await expect(settle(read)).rejects.toMatchObject({ code: 'undecodable', outcome: 'not_applied' })
+})
+
+test('transaction: a read-only callback succeeds even if all commits abort', async () => {
+  const { store, kv, settle } = open()
+  store.write(put('a', '1'), put('b', '1'))
+  store.faultRates = { abort: 100, unknown: 0, fail: 0 }
+  const sum = kv.transaction(async (tx) => {
+    const a = await account(tx, 'a')
+    if (tx.attempt < 4) store.write(put('a', `${tx.attempt}`))
+    return a + (await account(tx, 'b'))
+  })
+  expect(await settle(sum)).toBe(4)
+  expect(store.transactions).toEqual([])
 })
 
 test('close waits for transactions and fenced writes in progress', async () => {

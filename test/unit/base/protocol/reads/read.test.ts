@@ -39,8 +39,12 @@ test('a read returns the remaining TTL, or an observed expiry', async () => {
   expect(decodeRead(encodeRead(undefined, 7))).toEqual({})
 })
 
-test('the log index that a node of version 7 adds for an absent key is skipped', () => {
-  expect(decodeRead(Uint8Array.of(0, 0x80, 1))).toEqual({})
+test('absentSince round-trips', async () => {
+  await fc.assert(
+    fc.property(fc.nat(), (index) => {
+      expect(decodeRead(encodeRead(undefined, 7, index))).toEqual({ absentSince: index })
+    })
+  )
 })
 
 test('random bytes decode or throw Malformed', async () => {

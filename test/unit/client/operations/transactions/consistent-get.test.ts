@@ -31,7 +31,7 @@ function textsOf({ outcome }: PendingRead): readonly (string | undefined)[] {
   return outcome.records.map((record) => record && new TextDecoder().decode(record.value))
 }
 
-test('without log reads, a commit validates several keys; duplicates are merged', () => {
+test('a single key is read once, several keys twice; duplicates are merged', () => {
   const store = new ModelStore('counts')
   store.write(put('a', '1'), put('b', '2'))
   const one = read(store, ['a', 'a'])
@@ -41,8 +41,7 @@ test('without log reads, a commit validates several keys; duplicates are merged'
   const three = read(store, ['b', 'none', 'a', 'b'])
   store.run(50)
   expect(textsOf(three)).toEqual(['2', undefined, '1', '2'])
-  expect(store.operations).toHaveLength(1 + 3 + 1)
-  expect(store.transactions).toMatchObject([{ writes: [], checks: [{}, {}, {}] }])
+  expect(store.operations).toHaveLength(1 + 6)
   const none = read(store, [])
   expect(none.outcome).toEqual({ ok: true, records: [], groups: [] })
 })
@@ -65,20 +64,45 @@ test('a snapshot is consistent when a key is created and deleted meanwhile', () 
   expect(textsOf(pending)).toEqual(['new', undefined])
 })
 
-test('changing keys are read under locks, or end in contention', () => {
+test('a key created and deleted between two rounds causes another attempt', () => {
+  const store = new ModelStore('made and deleted')
+  let reads = 0
+  store.onEffect = () => {
+    // After the first round, before the second.
+    if (++reads === 3) store.write(put('a', '1'))
+    if (reads === 3) store.write(remove('a'))
+  }
+  const pending = read(store, ['a', 'b'])
+  store.run(100)
+  expect(textsOf(pending)).toEqual([undefined, undefined])
+  expect(store.operations).toHaveLength(8)
+})
+
+test('without absentSince, a transaction validates absent keys', () => {
+  const store = new ModelStore('untold')
+  store.reportsQuietSince = false
+  const pending = read(store, ['a', 'b'])
+  store.run(200)
+  expect(textsOf(pending)).toEqual([undefined, undefined])
+  const [transaction, ...more] = store.transactions
+  expect(more).toEqual([])
+  expect(transaction).toMatchObject({ writes: [], checks: [{ revision: 0 }, { revision: 0 }] })
+})
+
+test('changing keys are validated by a transaction, or end in contention', () => {
   const store = new ModelStore('restless')
   store.write(put('a', '0'), put('b', '0'))
   let writes = 0
   store.onEffect = ({ kind }) => {
     const value = `${++writes}`
-    const isChanging = kind === 'transact' && !store.transactions.at(-1)?.priority
+    const isChanging = kind === 'get' && store.transactions.length === 0
     if (isChanging) store.write(put('a', value), put('b', value))
   }
   const pending = read(store, ['a', 'b'])
   store.run(1_000)
   const [a, b] = textsOf(pending)
   expect(a).toBe(b)
-  expect(store.transactions.at(-1)).toMatchObject({ priority: expect.anything() })
+  expect(store.transactions).toMatchObject([{ priority: expect.anything() }])
   store.onEffect = () => store.write(put('a', `${++writes}`), put('b', `${writes}`))
   const contended = read(store, ['a', 'b'], 300)
   store.run(400)
@@ -89,8 +113,25 @@ test('changing keys are read under locks, or end in contention', () => {
   expect(store.transactions.at(-1)).toMatchObject({ priority: expect.anything() })
 })
 
+test('rereading succeeds even if every validating transaction aborts', () => {
+  const store = new ModelStore('always held')
+  store.write(put('a', '0'), put('b', '0'))
+  store.faultRates = { abort: 100, unknown: 0, fail: 0 }
+  let writes = 0
+  store.onEffect = () => {
+    const value = `${++writes}`
+    if (store.transactions.length < 2) store.write(put('a', value), put('b', value))
+  }
+  const pending = read(store, ['a', 'b'])
+  store.run(1_000)
+  const [a, b] = textsOf(pending)
+  expect(a).toBe(b)
+  expect(store.transactions).toHaveLength(2)
+})
+
 test('a snapshot never has an unknown outcome', () => {
   const store = new ModelStore('unknown')
+  store.reportsQuietSince = false
   store.faultRates = { abort: 0, unknown: 100, fail: 0 }
   const pending = read(store, ['a', 'b'])
   store.run(200)

@@ -96,14 +96,14 @@ test('all failed conditions are reported, and the else branch runs', () => {
   ])
 })
 
-test('a read-only transaction of one key leaves no record', () => {
+test('a read-only transaction leaves no record', () => {
   const store = new ModelStore('reads')
   store.write(put('a', '1'))
-  expect(run(store, { if: [exists('a', true)], steps: [get('a')] })).toMatchObject({
+  expect(run(store, { if: [exists('a', true)], steps: [get('a'), get('b')] })).toMatchObject({
     ok: true,
     id: undefined,
     committed: true,
-    results: [{ record: { revision: 1 } }]
+    results: [{ record: { revision: 1 } }, { record: undefined }]
   })
   expect(run(store, { if: [exists('a', false)] })).toMatchObject({ committed: false, failed: [0] })
   expect(run(store, {})).toMatchObject({ ok: true, committed: true, results: [], groups: [] })
