@@ -7,6 +7,7 @@ import { CLEAR_KEYS_MAX, VALUE_BYTES_MAX } from '../../../src/base/protocol/limi
 import type { Request } from '../../../src/base/protocol/links/request.ts'
 import { spanOfPrefix } from '../../../src/base/protocol/reads/scan.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
+import { internalsOf } from '../../../src/client/calls/internals.ts'
 import {
   type DeleteRangeOutcome,
   deleteRange
@@ -61,6 +62,19 @@ test.each([ONE_NODE, SIX_NODES])('the client names no key of a long range (%o)',
     expect(await kv.count()).toBe(2)
   })
 )
+
+test('a repeated clear passes over the newer keys in large steps', () =>
+  runProgram('spared', { ...ONE_NODE, partitions: 1 }, async ({ clients: [kv] }) => {
+    await load(kv)
+    const calls = recordCalls(kv)
+    const { context } = internalsOf(kv, 'the test')
+    const options = { timeoutMs: 5_000, counters: new Map([[1, 0]]) }
+    const outcome = await new Promise((done) =>
+      deleteRange(context, { groups: [1], span: SPAN }, options, done)
+    )
+    expect(outcome).toMatchObject({ ok: true, deleted: 0 })
+    expect(calls.length).toBeLessThan(20)
+  }))
 
 test('a short range takes one scan and one command', () =>
   runProgram('short', { ...ONE_NODE, logs: 1 }, async ({ clients: [kv] }) => {

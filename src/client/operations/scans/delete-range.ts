@@ -135,8 +135,9 @@ class Deletion {
           if (outcome.ok) {
             const { deleted, next } = outcome.result
             this.#onDeleted(outcome, deleted)
-            const keysMax = Math.max(STEP_KEYS_MIN, STEP_GROWTH * deleted)
-            if (next !== undefined) steps.push({ group, start: next, keysMax })
+            // A step that deletes nothing has passed over spared or hidden keys.
+            const nextMax = STEP_GROWTH * (deleted || keysMax)
+            if (next !== undefined) steps.push({ group, start: next, keysMax: nextMax })
           } else if (isDecline(outcome.failure)) isDeclined = true
           else this.#onFailure(outcome)
           end()
