@@ -228,7 +228,7 @@ function serveSessionRead(
   }
   const now = record?.expiresAt === undefined ? 0 : replica.clock.peek()
   if (record?.expiresAt === undefined || now < record.expiresAt) {
-    responder.respond(ok(view.applied, encodeRead(record, now, replica.state.lastCreation)))
+    responder.respond(ok(view.applied, encodeRead(record, now)))
   } else if (replica.isLeader) replica.leaderReads.serve(key, responder)
   else responder.respond(redirectToLeader(replica))
 }
