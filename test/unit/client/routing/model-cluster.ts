@@ -104,6 +104,8 @@ export class ModelCluster {
   /** Selects the reads and writes that the leader rejects as `overloaded`. */
   isRefused: (request: Request) => boolean = () => false
   onSend: (request: Request) => void = () => {}
+  /** Gets the router's own buffers, whereas `onSend` gets a copy. */
+  onFrame: (parts: readonly Uint8Array[]) => void = () => {}
   epoch = 1
   wakes = 0
   readonly #process: Process
@@ -290,6 +292,7 @@ export class ModelCluster {
       },
       dial: (address) => this.#dial(address),
       send: (node, parts) => {
+        this.onFrame(parts)
         const { kind, head, body } = decodeFrame(concatBytes(parts))
         if (kind === FRAME.cancel) this.cancelled.push(decodeCancel(head, body))
         else if (kind === FRAME.relay) {
