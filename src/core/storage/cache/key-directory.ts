@@ -54,6 +54,8 @@ const RUN_KEYS = 128
 const UNFLUSHED_KEYS_MAX = 1_024
 /** An eviction frees this share of the budget, so that few insertions need one. */
 const EVICTED_SHARE = 1 / 32
+/** A fill may take this share of the free budget for keys that no reader has asked for yet. */
+const READ_AHEAD_SHARE = 1 / 1_024
 
 /** The memory that the directories of a node share. It evicts runs by the clock algorithm. */
 export class DirectoryBudget {
@@ -64,6 +66,11 @@ export class DirectoryBudget {
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax
+  }
+
+  /** Reading ahead saves later scans their iterators, unless the keys would evict others. */
+  get readAheadKeys(): number {
+    return Math.floor((READ_AHEAD_SHARE * Math.max(0, this.#bytesMax - this.bytes)) / KEY_BYTES)
   }
 
   insert(run: Run): void {

@@ -141,8 +141,8 @@ export class NodeKeys {
   }
 
   #readPage(read: Read, range: KeyRange, missing: number): void {
-    const { rows, onFault } = this.#deps
-    const least = missing + SPARE_KEYS
+    const { rows, budget, onFault } = this.#deps
+    const least = missing + Math.max(SPARE_KEYS, budget.readAheadKeys)
     const grown = least * PAGE_GROWTH ** read.pageCount++
     const limit = Math.max(least, Math.min(grown, GROWN_ENTRIES_MAX))
     const endFill = this.#directory.beginFill(range)

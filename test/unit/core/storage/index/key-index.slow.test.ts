@@ -331,23 +331,45 @@ test('a build that crashes again and again ends with every record and entry', ()
   }
 })
 
+/** Counts the pages that the store reads from now on, and their entries. */
+function countReads({ base: { store } }: IndexHarness): { pages: number; entries: number } {
+  const reads = { pages: 0, entries: 0 }
+  const view = store.view.bind(store)
+  store.view = () => {
+    const opened = view()
+    const page: typeof opened.page = (range, limit, done) =>
+      opened.page(range, limit, (fault, entries) => {
+        reads.pages++
+        reads.entries += entries.length
+        done(fault, entries)
+      })
+    return { page, release: () => opened.release() }
+  }
+  return reads
+}
+
+test.each([
+  { directoryBytes: 32 * 2 ** 20, pages: 1, entriesMax: 500 },
+  { directoryBytes: 32 * 2 ** 10, pages: 4, entriesMax: 4 * 30 }
+])('a directory of $directoryBytes bytes needs $pages pages for four nearby scans', (one) => {
+  const names = Array.from({ length: 1_000 }, (_, i) => `k${1_000 + i}`)
+  const harness = indexed('read ahead', names, { directoryBytes: one.directoryBytes })
+  const reads = countReads(harness)
+  for (const start of ['k1000', 'k1100', 'k1200', 'k1300']) {
+    harness.compare(start, undefined, 10, false)
+    harness.base.run(100)
+  }
+  expect(harness.compared).toBe(4)
+  expect(reads.pages).toBe(one.pages)
+  expect(reads.entries).toBeLessThanOrEqual(one.entriesMax)
+})
+
 test.each([false, true])(
   'the head of a queue is read once despite deletes; reverse: %s',
   (reverse) => {
     const names = Array.from({ length: 1_500 }, (_, i) => `q${reverse ? 9_999 - i : 1_000 + i}`)
     const harness = indexed('queue', names)
-    const { store } = harness.base
-    const view = store.view.bind(store)
-    let entryCount = 0
-    store.view = () => {
-      const opened = view()
-      const page: typeof opened.page = (range, limit, done) =>
-        opened.page(range, limit, (fault, entries) => {
-          entryCount += entries.length
-          done(fault, entries)
-        })
-      return { page, release: () => opened.release() }
-    }
+    const reads = countReads(harness)
     const [gte, lt] = dataSpan({ start: utf8('q'), end: undefined })
     const query = { range: { gte, lt, reverse }, limit: 1, part: 'whole' } as const
     const head = (): string | undefined => {
@@ -359,13 +381,13 @@ test.each([false, true])(
     }
     for (const name of names.slice(0, 1_200)) harness.delete(name)
     expect(head()).toBe(names[1_200])
-    entryCount = 0
+    reads.entries = 0
     for (const name of names.slice(1_200)) {
       expect(head()).toBe(name)
       harness.delete(name)
     }
     expect([head(), head()]).toEqual([undefined, undefined])
-    expect(entryCount).toBeLessThanOrEqual(3 * 302)
+    expect(reads.entries).toBeLessThanOrEqual(3 * 302)
     // A key returns among the deleted ones, and stays when its change is no longer in memory.
     harness.put(names[7] as string)
     expect(head()).toBe(names[7])
