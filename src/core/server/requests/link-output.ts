@@ -265,9 +265,10 @@ export class LinkOutput {
   }
 }
 
-/** The answer to a get has been encoded for this reply, or has arrived in a frame of its own. */
+/** These answers have been encoded for this reply, or have arrived in a frame of their own. */
 function freeingOf({ exchange, answer: { body } }: QueuedReply): (() => void) | undefined {
-  return exchange.request.kind === 'get' ? () => freeBufferOf(body) : undefined
+  const { kind } = exchange.request
+  return kind === 'get' || kind === 'merged-scan' ? () => freeBufferOf(body) : undefined
 }
 
 /** Writes are not repeatable, and neither are blocking Redis commands, which may pop a value. */
