@@ -268,5 +268,6 @@ export function groupsOf({ span, prefix }: KeyRange, partitions: number): readon
   if (span.end !== undefined && compareBytes(span.start, span.end) >= 0) return []
   const single = partitionOfPrefix(prefix, partitions)
   if (single !== undefined) return [groupOfPartition(single)]
-  return Array.from({ length: partitions }, (_, partition) => groupOfPartition(partition))
+  // `Array.from` with a length takes several times as long.
+  return new Array(partitions).fill(0).map((_, partition) => groupOfPartition(partition))
 }

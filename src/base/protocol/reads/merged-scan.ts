@@ -58,16 +58,11 @@ export interface ServedGroup {
   readonly observedExpiry: ObservedExpiry | undefined
 }
 
-export interface GroupEntry {
-  readonly group: GroupId
-  readonly entry: ScanEntry
-}
-
 /** The first entries of several groups in key order. Those of each group are of one moment. */
-export interface MergedPage<Entry = GroupEntry> {
+export interface MergedPage {
   /** For each group of the request; undefined if it is not served, and must be requested alone. */
   readonly served: readonly (ServedGroup | undefined)[]
-  readonly entries: readonly Entry[]
+  readonly entries: readonly ScanEntry[]
   /** As in ScanPage. */
   readonly next: Uint8Array | undefined
 }
@@ -100,8 +95,7 @@ export function decodeMergedScan(bytes: Uint8Array): MergedScanRequest {
  * · the observed expiry's revision, expiresAt varints. Then one ScanPage.
  */
 export function encodeMergedReply(page: MergedPage): Uint8Array {
-  const ordered = { entries: page.entries.map(({ entry }) => entry), next: page.next }
-  const writer = new ByteWriter(16 * page.served.length + SCAN_PAGE.size(ordered))
+  const writer = new ByteWriter(16 * page.served.length + SCAN_PAGE.size(page))
   for (const served of page.served) {
     const expiry = served?.observedExpiry
     if (served === undefined) writer.u8(NOT_SERVED)
@@ -111,15 +105,12 @@ export function encodeMergedReply(page: MergedPage): Uint8Array {
       if (expiry) OBSERVED_EXPIRY.write(writer, expiry)
     }
   }
-  SCAN_PAGE.write(writer, ordered)
+  SCAN_PAGE.write(writer, page)
   return writer.finish()
 }
 
 /** Throws Malformed. */
-export function decodeMergedReply(
-  request: MergedScanRequest,
-  bytes: Uint8Array
-): MergedPage<ScanEntry> {
+export function decodeMergedReply(request: MergedScanRequest, bytes: Uint8Array): MergedPage {
   const reader = new ByteReader(bytes)
   const served = request.groups.map(() => readServedGroup(reader))
   const { entries, next } = SCAN_PAGE.decode(reader.raw(reader.remaining))

@@ -1,6 +1,10 @@
 import { compareBytes } from '../../../base/protocol/bytes.ts'
-import type { Folders, GroupEntry, MergedPage } from '../../../base/protocol/reads/merged-scan.ts'
-import { type ScanRequest, spanOfPrefix } from '../../../base/protocol/reads/scan.ts'
+import type { Folders, MergedPage } from '../../../base/protocol/reads/merged-scan.ts'
+import {
+  type ScanEntry,
+  type ScanRequest,
+  spanOfPrefix
+} from '../../../base/protocol/reads/scan.ts'
 import { keyText } from '../../state/rows/row-keys.ts'
 import { type MergedScan, REPLY_BYTES_MAX } from './merged-scan.ts'
 
@@ -19,7 +23,7 @@ export class FolderScan {
   readonly #merged: Pick<MergedScan, 'read' | 'reply'>
   readonly #scan: ScanRequest
   readonly #folders: Folders
-  readonly #found: GroupEntry[] = []
+  readonly #found: ScanEntry[] = []
   /** The groups as of the latest round. */
   #served: MergedPage['served'] = []
   #rounds = 0
@@ -47,11 +51,10 @@ export class FolderScan {
   #add({ served, entries, next }: MergedPage): void {
     this.#served = served
     let folderEnd: Uint8Array | undefined
-    for (const found of entries) {
-      const { entry } = found
+    for (const entry of entries) {
       if (folderEnd !== undefined && compareBytes(entry.key, folderEnd) < 0) continue
       folderEnd = endOfFolder(entry.key, this.#folders)
-      this.#found.push(found)
+      this.#found.push(entry)
       this.#bytes += entry.key.length + entry.value.length
     }
     const start = next && folderEnd && compareBytes(folderEnd, next) > 0 ? folderEnd : next

@@ -2,8 +2,8 @@ import { PAGE_BYTES } from '../../../base/platform/state-store.ts'
 import { Slab } from '../../../base/protocol/encoding/slab.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { decodeRecord } from '../../../base/protocol/keys/record.ts'
-import type { GroupEntry, MergedScanRequest } from '../../../base/protocol/reads/merged-scan.ts'
-import { keyAfter, type ScanRequest } from '../../../base/protocol/reads/scan.ts'
+import type { MergedScanRequest } from '../../../base/protocol/reads/merged-scan.ts'
+import { keyAfter, type ScanEntry, type ScanRequest } from '../../../base/protocol/reads/scan.ts'
 import { resultUnlessDamaged } from '../../state/rows/damage.ts'
 import { userKeyOf } from '../../state/rows/row-keys.ts'
 import type { RangePage } from '../../storage/cache/range-read.ts'
@@ -29,7 +29,7 @@ const recordSlab = new Slab()
 /** What several groups have at the beginning of a span, at one moment. */
 export interface IndexedPage {
   /** In the order of the scan, and without those of the `separate` groups. */
-  readonly entries: readonly GroupEntry[]
+  readonly entries: readonly ScanEntry[]
   readonly next: Uint8Array | undefined
   /** The part of the scan that ends at `next`. */
   readonly covered: ScanRequest
@@ -52,7 +52,8 @@ interface PageQuery extends Pick<MergedScanRequest, 'scan'> {
 
 interface StoredRows {
   readonly rows: { readonly group: GroupId; readonly row: RangePage['entries'][number] }[]
-  readonly entries: GroupEntry[]
+  readonly entries: ScanEntry[]
+  readonly entryGroups: GroupId[]
   /** The groups that have an expiring key among `rows`. */
   readonly expiring: Set<GroupId>
   bound: Uint8Array | undefined
@@ -82,7 +83,8 @@ function readPage(
 ): IndexedPage | undefined {
   const { scan } = query
   const { bound } = keys
-  const stored: StoredRows = { rows: [], entries: [], expiring: new Set(), bound, bytes: 0 }
+  const expiring = new Set<GroupId>()
+  const stored: StoredRows = { rows: [], entries: [], entryGroups: [], expiring, bound, bytes: 0 }
   const release = resultUnlessDamaged(() =>
     recordSlab.borrow(() => readRows(keys, replicas, query, stored))
   )
@@ -95,12 +97,12 @@ function readPage(
   for (const replica of replicas) {
     const { group } = replica
     if (replica.state.quarantine !== undefined) separate.set(group, undefined)
-    else if (stored.expiring.has(group) || hasHolds(replica, covered)) {
+    else if (expiring.has(group) || hasHolds(replica, covered)) {
       const entries = stored.rows.filter((one) => one.group === group).map(({ row }) => row)
       separate.set(group, { entries, next: undefined })
     }
   }
-  const entries = stored.entries.filter(({ group }) => !separate.has(group))
+  const entries = stored.entries.filter((_, i) => !separate.has(stored.entryGroups[i] as GroupId))
   return { entries, next, covered, separate, bytes: stored.bytes, release }
 }
 
@@ -136,7 +138,8 @@ function readRows(
         : readTimeOf(replica, view, scan, reader)
     const visibility = visibilityOf(key, record, time)
     if (visibility === 'expiring') stored.expiring.add(group)
-    if (visibility === 'shown')
-      stored.entries.push({ group, entry: entryOf(key, record, scan, time.now) })
+    if (visibility !== 'shown') continue
+    stored.entries.push(entryOf(key, record, scan, time.now))
+    stored.entryGroups.push(group)
   }
 }

@@ -202,8 +202,7 @@ export class Scans {
     const merged = new MergedScan(this.#mergedDeps, request, 'strong', responder)
     merged.read(request, (page) => {
       const { served, entries, next } = merged.limited(page)
-      const own = { entries: entries.map(({ entry }) => entry), next }
-      done(served.includes(undefined) ? undefined : own)
+      done(served.includes(undefined) ? undefined : { entries, next })
     })
   }
 

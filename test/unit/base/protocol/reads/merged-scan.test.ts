@@ -32,8 +32,7 @@ const PAGE: MergedPage = {
       expiresInMs: 1,
       expiresAt: 400
     }))
-    .map((entry) => ({ group: groupOf(entry.key, PARTITIONS), entry }))
-    .filter(({ group }) => group < 3),
+    .filter(({ key }) => groupOf(key, PARTITIONS) < 3),
   next: utf8('c')
 }
 
@@ -46,8 +45,7 @@ test('a request survives its encoding, with or without folders', () => {
 
 test('a reply decodes to one page in order, unless it is cut off', () => {
   const body = encodeMergedReply(PAGE)
-  const entries = PAGE.entries.map(({ entry }) => entry)
-  expect(decodeMergedReply(REQUEST, body)).toEqual({ ...PAGE, entries })
+  expect(decodeMergedReply(REQUEST, body)).toEqual(PAGE)
   for (let length = 0; length < body.length; length++)
     expect(() => decodeMergedReply(REQUEST, body.subarray(0, length))).toThrow(Malformed)
 })
@@ -58,7 +56,7 @@ test('a session hides the keys that it has seen expire, in their partition only'
   const reply = { body: encodeMergedReply(PAGE) } as Reply
   const answer = { reply, call: { operation }, partitions: PARTITIONS }
   const outcome = readMergedScan(answer as unknown as Answer<'merged-scan'>)
-  const entries = PAGE.entries.filter(({ group }) => group === 1).map(({ entry }) => entry)
+  const entries = PAGE.entries.filter(({ key }) => groupOf(key, PARTITIONS) === 1)
   expect([0, PAGE.entries.length]).not.toContain(entries.length)
   expect(outcome).toMatchObject({ page: { entries }, unserved: [3] })
 })

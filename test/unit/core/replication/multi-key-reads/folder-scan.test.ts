@@ -15,7 +15,7 @@ const folders = { offset: 0, delimiter: utf8('/') }
 
 test('the reply ends before a round in which a group is no longer served', () => {
   const key = utf8('a/1')
-  const entries = [{ group: 1, entry: { key, value: utf8(''), revision: 1 } }]
+  const entries = [{ key, value: utf8(''), revision: 1 }]
   const group = { applied: 1, waitMs: 0, observedExpiry: undefined }
   const rounds: MergedPage[] = [
     { served: [group, group], next: keyAfter(key), entries },

@@ -38,6 +38,6 @@ test.each([
   { reverse: true, keys: ['73', '72', '71', '70'], next: '69\0' }
 ])('the pages of groups keep only what fits into the reply, also if reverse is $reverse', (one) => {
   const page = readWithoutIndex(one.reverse)
-  expect(page?.entries.map(({ entry }) => utf8Text(entry.key))).toEqual(one.keys)
+  expect(page?.entries.map(({ key }) => utf8Text(key))).toEqual(one.keys)
   expect(page?.next).toEqual(utf8(one.next))
 })
