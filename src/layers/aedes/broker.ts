@@ -23,7 +23,7 @@ export interface Broker {
   emit?(event: 'error', error: unknown): void
   on?(event: 'subscribe', listener: (added: Subscription[], client: Connection) => void): void
   on?(event: 'unsubscribe', listener: (filters: string[], client: Connection) => void): void
-  unsubscribe?(filter: string, listener: Listener): void
+  unsubscribe?(filter: string, listener: Listener, done?: () => void): void
   publish?(packet: Packet, client?: Client | Done | null, done?: Done): void
   preConnect?(client: Client, packet: { protocolVersion: number }, done: Admit): void
   authorizePublish?(client: Client | null, packet: Packet, done: Done): void

@@ -23,6 +23,12 @@ export class ConnectionGrants {
     return this.#granted.has(asked)
   }
 
+  /** Whether `filter` was granted in place of another, and so outlasts its own UNSUBSCRIBE. */
+  servesAnother(filter: string): boolean {
+    const sharing = this.#sharing.get(filter)
+    return sharing !== undefined && sharing.size > Number(sharing.has(filter))
+  }
+
   /** Follows a refusal or an UNSUBSCRIBE. */
   delete(asked: string): void {
     const granted = this.#granted.get(asked)

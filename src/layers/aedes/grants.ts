@@ -1,6 +1,6 @@
 import { QlobberDedup } from 'qlobber'
 import { invalid } from '../../base/protocol/errors.ts'
-import type { Client, Subscription } from './api.ts'
+import type { Client, Listener, Subscription } from './api.ts'
 import { type Broker, type Connection, connectionOf, wrapHook } from './broker.ts'
 import { ConnectionGrants } from './connection-grants.ts'
 import { dropQueued } from './queue.ts'
@@ -28,6 +28,8 @@ export class Grants {
   readonly #restoring = new WeakMap<Subscription, Grant>()
   readonly #reviews = new WeakMap<Client, Review[]>()
   readonly #connections = new WeakMap<Client, ConnectionGrants>()
+  /** For each listener, a function that restores its subscription and returns true, if it stays. */
+  readonly #keepers = new WeakMap<Listener, () => boolean>()
   /** Set while aedes handles an answer of the hook, which is when it calls `add`. */
   #answer: { readonly client: Client; readonly grants: readonly Grant[] } | undefined
 
@@ -42,7 +44,11 @@ export class Grants {
       if (isLatest()) this.#ask(broker, hook, [client, wanted, done])
       else hook.call(broker, client, wanted, done)
     })
-    broker.on?.('subscribe', (_, client) => this.#of(client).unsubscribeWithdrawn(broker, client))
+    this.#wrapUnsubscribe(broker)
+    broker.on?.('subscribe', (added, client) => {
+      for (const { topic } of added) this.#addKeeper(client, topic)
+      this.#of(client).unsubscribeWithdrawn(broker, client)
+    })
     broker.on?.('unsubscribe', (filters, client) => {
       const grants = this.#of(client)
       for (const filter of filters) grants.delete(filter)
@@ -72,6 +78,7 @@ export class Grants {
 
   /** Applies the answers about a reconnecting client's subscriptions to its stored session. */
   async settle(connection: Connection): Promise<void> {
+    for (const filter of Object.keys(connection.subscriptions)) this.#addKeeper(connection, filter)
     const reviews = this.#reviews.get(connection) ?? []
     this.#reviews.delete(connection)
     const changed = reviews.filter(({ stored, current }) => !current || !isSame(stored, current))
@@ -87,6 +94,29 @@ export class Grants {
     await this.#subscriptions.remove(connection.id, refused)
     await this.#subscriptions.add(connection.id, replaced)
     await drop()
+  }
+
+  /** An UNSUBSCRIBE names filters that were asked for, but aedes takes them for granted ones. */
+  #wrapUnsubscribe(broker: Broker): void {
+    const unsubscribe = broker.unsubscribe?.bind(broker)
+    broker.unsubscribe = (filter, listener, done) => {
+      const keep = this.#keepers.get(listener)
+      // aedes passes no `done` when it replaces a listener.
+      if (done === undefined || !keep?.()) return unsubscribe?.(filter, listener, done)
+      // Before 1.3, aedes deletes the subscription only in `done`.
+      done()
+      if (!keep()) unsubscribe?.(filter, listener)
+    }
+  }
+
+  #addKeeper(connection: Connection, filter: string): void {
+    const subscription = connection.subscriptions[filter]
+    if (subscription === undefined) return
+    this.#keepers.set(subscription.func, () => {
+      const stays = !connection.closed && this.#of(connection).servesAnother(filter)
+      if (stays) connection.subscriptions[filter] = subscription
+      return stays
+    })
   }
 
   #ask(broker: Broker, hook: Authorize, [client, wanted, done]: Parameters<Authorize>): void {

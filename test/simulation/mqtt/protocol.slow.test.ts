@@ -229,6 +229,22 @@ scenario('a grant ends with UNSUBSCRIBE, or with the next answer', async ({ b, s
   expect(stored.map(({ length }) => length)).toEqual([0, 0, 0, 1, 1])
 })
 
+scenario('UNSUBSCRIBE of a granted filter spares the request', async ({ b, sensor }) => {
+  b.authorizeSubscribe = (_, wanted, done) =>
+    done(null, { ...wanted, topic: wanted.topic === 'asked' ? 'granted' : wanted.topic })
+  const [restored, both] = [new Device('restored'), new Device('both')]
+  const devices = [restored, both, new Device('clean', { clean: true })]
+  for (const device of devices) await (await device.connect(b)).subscribe(['asked', 'end'], 1)
+  await restored.connect(b)
+  await both.subscribe('granted', 1)
+  for (const filter of ['granted', 'asked']) {
+    for (const device of devices) await device.unsubscribe(filter)
+    await sensor.publish('granted', `without ${filter}`, 2)
+  }
+  await sensor.publish('end', 'end', 2)
+  for (const one of devices) expect(await one.through('end')).toEqual(['without granted', 'end'])
+})
+
 scenario('filters with one grant and several QoS deliver once', async ({ b, sensor }) => {
   b.authorizeSubscribe = (_, wanted, done) => done(null, { ...wanted, topic: 'ours/#' })
   const [falling, rising] = [new Device('falling'), new Device('rising')]
