@@ -8,14 +8,37 @@ export interface Extension {
    * and returns names for those versions. The transaction runs again if one of them is new.
    */
   refresh?(options: CallOptions): Promise<readonly string[]>
+  /** Called after any failure. The transaction runs again if what it has used has a successor. */
+  isReplaced?(error: unknown, options: CallOptions): Promise<boolean>
 }
 
-/** The versions with which one transaction has run so far. */
-export class ExtensionVersions {
+export interface LastAttempt {
+  readonly extensions: readonly Extension[]
+  readonly hasFailedCondition: boolean
+}
+
+/** Decides whether one transaction has failed only because its extensions were outdated. */
+export class ExtensionRetries {
+  /** The versions with which the transaction has run so far. */
   readonly #known = new Set<string>()
 
+  /** Rejects if a refresh fails, unless a replacement explains that. */
+  async mustRepeat(
+    { extensions, hasFailedCondition }: LastAttempt,
+    error: unknown,
+    options: CallOptions
+  ): Promise<boolean> {
+    if (!hasFailedCondition) return await isAnyReplaced(extensions, error, options)
+    try {
+      return await this.#refresh(extensions, options)
+    } catch (problem) {
+      if (await isAnyReplaced(extensions, problem, options)) return true
+      throw problem
+    }
+  }
+
   /** Resolves with false if nothing was outdated, so the failed condition is the callback's own. */
-  async refresh(extensions: readonly Extension[], options: CallOptions): Promise<boolean> {
+  async #refresh(extensions: readonly Extension[], options: CallOptions): Promise<boolean> {
     const { size } = this.#known
     for (const extension of extensions) {
       const current = await outsideTransactions(() => extension.refresh?.(options))
@@ -23,4 +46,9 @@ export class ExtensionVersions {
     }
     return this.#known.size > size
   }
+}
+
+async function isAnyReplaced(all: readonly Extension[], error: unknown, options: CallOptions) {
+  for (const extension of all) if (await extension.isReplaced?.(error, options)) return true
+  return false
 }

@@ -12,7 +12,7 @@ import {
   nameOfKey,
   type TransactionRequest
 } from '../operations/transactions/transaction-steps.ts'
-import { ExtensionVersions } from './extensions.ts'
+import { ExtensionRetries } from './extensions.ts'
 import { type Attempt, failedCheck, type Outcome } from './transaction-attempt.ts'
 
 type Limits = Pick<CheckedOptions, 'signal' | 'timeout'>
@@ -79,8 +79,8 @@ async function failedConditions(read: Attempt['read'], conditions: readonly KeyC
 export function runNested<R>(parent: Attempt, callback: Callback<R>, limits: Limits): Promise<R> {
   const nested = withLimits(parent, limits, async (stopped) => {
     const signal = stopped ? AbortSignal.any([parent.signal, stopped]) : parent.signal
-    const versions = new ExtensionVersions()
-    const run = () => runOnce(parent, callback, { signal, versions })
+    const retries = new ExtensionRetries()
+    const run = () => runOnce(parent, callback, { signal, retries })
     let outcome = await run()
     // After a conflict they take turns, or n of them on one key would run n²/2 times.
     while (outcome === undefined) outcome = await parent.inTurn(run)
@@ -94,7 +94,7 @@ export function runNested<R>(parent: Attempt, callback: Callback<R>, limits: Lim
 async function runOnce<R>(
   parent: Attempt,
   callback: Callback<R>,
-  { signal, versions }: { readonly signal: AbortSignal; readonly versions: ExtensionVersions }
+  { signal, retries }: { readonly signal: AbortSignal; readonly retries: ExtensionRetries }
 ): Promise<Outcome<R> | undefined> {
   signal.throwIfAborted()
   const { journal } = parent.writes
@@ -121,14 +121,15 @@ async function runOnce<R>(
   // Another task of the parent, such as another nested transaction, has changed what it has read.
   const wasRead = (key: Uint8Array) => readNames.has(nameOfKey(key)) || attempt.mayScan(key)
   if (journal.slice(journalStart).some(wasRead)) return undefined
-  if (failed !== undefined) {
-    if (!(await versions.refresh(attempt.extensions, { signal })))
-      return { error: failedCheck(failed.key, failed.record) }
-    parent.markOutdated()
-    return undefined
+  const ended = failed ? { error: failedCheck(failed.key, failed.record) } : outcome
+  if ('result' in ended) {
+    if (commits) parent.adopt(attempt)
+    return ended
   }
-  if (commits) parent.adopt(attempt)
-  return outcome
+  const last = { extensions: attempt.extensions, hasFailedCondition: failed !== undefined }
+  if (!(await retries.mustRepeat(last, ended.error, { signal }))) return ended
+  parent.markOutdated()
+  return undefined
 }
 
 /** Ends the wait for `run` at the limits of one call. The transaction's own limits apply too. */

@@ -11,7 +11,7 @@ import { callOf } from './reader.ts'
 import type { Row } from './row.ts'
 import type { RowFeeds } from './row-feeds.ts'
 import { TableClient } from './table.ts'
-import { retryIfReplaced, type TableOpener } from './table-opener.ts'
+import type { TableOpener } from './table-opener.ts'
 
 type WithTable = <R>(
   options: CallOptions | undefined,
@@ -71,11 +71,13 @@ function accessTo(opener: TableOpener, opening: Opening | undefined): WithTable 
     const run = (feeds: RowFeeds) => call(new TableClient(feeds, opener.definition))
     if (opening === undefined) return await run(await opener.open(limits))
     await opening.wait(limits)
-    return await retryIfReplaced(
-      [opener],
-      limits,
-      async () => await run(await opener.openLatest(limits))
-    )
+    const { latest } = await opener.open(limits)
+    try {
+      return await run(await opener.openLatest(limits))
+    } catch (error) {
+      if (!(await opener.isReplaced(latest, error, limits))) throw error
+      return await run(await opener.openLatest(limits))
+    }
   }
   return (options, call) => awaitedByTransaction(context, access(options, call))
 }

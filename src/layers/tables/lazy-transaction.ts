@@ -1,5 +1,6 @@
 import type { Tx } from '../../client/api/api.ts'
 import { throwWithCallers } from '../../client/calls/callers.ts'
+import type { Extension } from '../../client/transactions/extensions.ts'
 import { attemptOf } from '../../client/transactions/transaction-attempt.ts'
 import type { TableTx, TableTypes } from './api.ts'
 import { copyArgument } from './argument-copy.ts'
@@ -20,6 +21,10 @@ export function joinLater<V>(
   const join = async (): Promise<TableTransaction> => {
     const options = { signal: attempt.signal }
     await opening.wait(options)
+    const { latest } = await opener.open(options)
+    attempt.extend<Extension>(latest, () => ({
+      isReplaced: (error, limits) => opener.isReplaced(latest, error, limits)
+    }))
     return joinTable(tx, (await opener.openLatest(options)).open)
   }
   const forward =

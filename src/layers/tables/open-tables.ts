@@ -18,7 +18,7 @@ import { Opening } from './opening.ts'
 import { callOf } from './reader.ts'
 import { describeCell } from './row.ts'
 import { TableClient } from './table.ts'
-import { type OpenMode, retryIfReplaced, TableOpener } from './table-opener.ts'
+import { type OpenMode, TableOpener } from './table-opener.ts'
 import { JOIN, joinTable } from './transaction.ts'
 
 /**
@@ -155,8 +155,7 @@ function transactionsOf<V>(kv: KeyMesh<V>, openers: readonly TableOpener[], open
     }
     if (opening) await opening.wait(callOf(options))
     for (const opener of openers) if (!opener.feeds) await opener.tryOpen(callOf(options))
-    const commit = () => kv.transaction((keys) => run(join(keys), keys), options)
-    return await (opening ? retryIfReplaced(openers, callOf(options), commit) : commit())
+    return await kv.transaction((keys) => run(join(keys), keys), options)
   }
   const { context } = internalsOf(kv, 'openTables()')
   return {

@@ -73,6 +73,14 @@ export class TableOpener {
     return feeds
   }
 
+  /**
+   * Whether a call on `used` can be repeated on a new table. No write to a dropped table commits.
+   * Without a new table, the call's own error says best what is wrong.
+   */
+  async isReplaced(used: RowFeeds, error: unknown, options: CallOptions): Promise<boolean> {
+    return (await this.#feeds?.isReplaced(used, error, options).catch(() => false)) ?? false
+  }
+
   /** Leaves the table unopened if it is missing or has not been granted. */
   async tryOpen(options: CallOptions): Promise<void> {
     try {
@@ -108,23 +116,5 @@ export class TableOpener {
       if (this.#feeds !== undefined) break
       this.#wasMissing ||= type === 'synced'
     }
-  }
-}
-
-/** Calls `run` again if one of its tables was replaced. No write to a dropped table commits. */
-export async function retryIfReplaced<R>(
-  openers: readonly TableOpener[],
-  options: CallOptions,
-  run: () => Promise<R>
-): Promise<R> {
-  const used = openers.flatMap(({ feeds }) => (feeds ? { feeds, latest: feeds.latest } : []))
-  try {
-    return await run()
-  } catch (error) {
-    const checks = used.map(({ feeds, latest }) => feeds.isReplaced(latest, error, options))
-    // A table that is still missing need not be one that `run` uses.
-    const results = await Promise.allSettled(checks)
-    if (!results.some((one) => one.status === 'fulfilled' && one.value)) throw error
-    return await run()
   }
 }

@@ -72,13 +72,25 @@ scenario('each call uses a restored table, and creates no dropped one', async (s
   }
 })
 
-scenario('within() fails only until it has noticed the drop', async ({ backend, db, ...scene }) => {
+scenario('within() uses a restored table at once', async ({ backend, db, ...scene }) => {
   for (const method of ['get', 'upsert'] as const) {
     const call = () => backend.transaction((tx) => within(tx, db).notes[method](row))
     await scene.drop()
     await scene.bringBack()
-    await expect(call()).rejects.toMatchObject(GONE)
     expect(await call()).toEqual(row)
+    await scene.drop()
+    await expect(call()).rejects.toMatchObject(GONE)
+    await scene.bringBack()
+    expect(await call()).toEqual(row)
+  }
+})
+
+scenario('a nested transaction uses a restored table', async ({ backend, db, ...scene }) => {
+  for (const method of ['get', 'upsert'] as const) {
+    await scene.drop()
+    await scene.bringBack()
+    const nested = () => backend.transaction((tx) => within(tx, db).notes[method](row))
+    expect(await backend.transaction(nested)).toEqual(row)
   }
 })
 
