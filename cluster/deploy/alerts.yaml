@@ -313,6 +313,14 @@ groups:
           runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymesharchivestopped'
           summary: "The continuous backup is over five minutes behind; repair it before the history ends"
 
+      - alert: KeyMeshCopyLag
+        expr: time() - max by (job, cluster, prefix) (keymesh_copy_timestamp_seconds) > 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          runbook_url: '{{ or $externalLabels.runbook_base "docs" }}/troubleshooting.md#keymeshcopylag'
+          summary: "The copy into {{ $labels.prefix }} is behind or incomplete; check the copier"
+
       - alert: KeyMeshStandbyLag
         # A node that is cut off from the others reports too much.
         expr: min by (job, cluster) (keymesh_standby_lag_seconds) > 60

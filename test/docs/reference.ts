@@ -41,7 +41,7 @@ const TOPICS: Readonly<Record<string, RegExp>> = {
   'Transactions, locks and watches': /^(transaction|lock|watch)/,
   Replication: /^(raft|read_|follower|snapshot|group|logs|peer_)/,
   Storage: /^(disk|damage|rows|scrub|key|value|log_(?!lines)|overlay|flush|largest)/,
-  'History, backups and standbys': /^(history|last_backup|standby)/,
+  'History, backups and standbys': /^(history|last_backup|standby|copy)/,
   Security: /^(tls|auth|audit|peers_refused)/,
   'Queues and Redis': /^(queue|redis)/
 }

@@ -5,6 +5,7 @@ import { SYSTEM_GROUP } from '../../../src/base/protocol/ids.ts'
 import { RECENT_MS } from '../../../src/base/protocol/timing.ts'
 import type { KeyMesh } from '../../../src/client/api/api.ts'
 import type { ArchiveEvent } from '../../../src/layers/archive/writer.ts'
+import { copy as copyPrefix } from '../../../src/layers/copy/index.ts'
 import { switchRoles } from '../../../src/layers/standby/switch-roles.ts'
 import type { Incident } from '../../support/alerts/incident.ts'
 import { MINUTE_MS } from '../../support/alerts/promtool.ts'
@@ -81,6 +82,16 @@ test('a dead copier is reported while a new one can still continue from the hist
   const restartedAtMs = monitor.nowMs
   expect((await copy()).map(({ type }) => type)).not.toContain('aligning')
   incident.expectBefore('KeyMeshStandbyLag', restartedAtMs, MARGIN_MINUTES)
+})
+
+test('the copy of a prefix that has stopped is reported', async () => {
+  const { west, source, target, run } = await startPair('alerts')
+  await run(source.kv.put('out/a', '1'))
+  await run(copyPrefix(source.kv, target.kv, { prefix: 'out/', toPrefix: 'site/7/', once: true }))
+  const monitor = new Monitor(west.cluster)
+  const incident = monitor.healthyFor(2)
+  monitor.run(15)
+  incident.expectWithin('KeyMeshCopyLag', 15)
 })
 
 test('a copier that dies within a large step is reported', async () => {

@@ -346,6 +346,12 @@ const CASES: Readonly<Record<string, Case>> = {
     summary: 'The continuous backup is over five minutes behind; repair it before the history ends',
     at: '20m'
   },
+  KeyMeshCopyLag: {
+    series: { [`keymesh_copy_timestamp_seconds{${OF},prefix="site/7/"}`]: '60x80' },
+    labels: { job: 'keymesh', prefix: 'site/7/' },
+    summary: 'The copy into site/7/ is behind or incomplete; check the copier',
+    at: '18m'
+  },
   KeyMeshStandbyLag: {
     series: {
       ...gauge('keymesh_standby_lag_seconds', 90),

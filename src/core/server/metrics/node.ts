@@ -11,6 +11,7 @@ import type { PeerTraffic } from '../../../base/transport/traffic.ts'
 import type { Caller } from '../../mesh/links/seed-and-member-links.ts'
 import type { Replica } from '../../replication/replica.ts'
 import { ACCESS_METRICS } from './access.ts'
+import { COPY_METRIC } from './copies.ts'
 import { HEALTH_METRICS } from './health.ts'
 import { INPUT_METRICS } from './input.ts'
 import { OUTPUT_METRICS } from './output.ts'
@@ -435,6 +436,7 @@ export const NODE_METRICS: readonly Metric<MetricsSource>[] = [
   ...CLUSTER_METRICS,
   ...HEALTH_METRICS,
   ...STANDBY_METRICS,
+  COPY_METRIC,
   ...REQUEST_METRICS,
   ...PARTITION_METRICS,
   ...INPUT_METRICS,
