@@ -53,7 +53,11 @@ export const STANDBY_COMMANDS: readonly CliCommand[] = [
     description:
       'Stops all copiers, and lets the standby accept writes. What it has not copied is lost. ' +
       'Nothing stops a source that still runs, so shut that down first.',
-    flags: [flag('force', 'if the standby has no whole moment, open the data that it has'), YES],
+    flags: [
+      flag('force', 'if the standby has no whole moment, open the data that it has'),
+      flag('rehearsal', 'the source stays in use, so a script may revert this promotion'),
+      YES
+    ],
     examples: ['keymesh standby promote --seed west-1:7101'],
     run: async (invocation) => (await import('./roles.ts')).promoteCommand(invocation)
   },

@@ -21,6 +21,7 @@ export async function promoteCommand(invocation: Invocation): Promise<CommandRes
     return await promote(target, {
       epoch,
       force,
+      isRehearsal: invocation.values.get('rehearsal') === true,
       onProgress: noticesOf(invocation).onProgress
     }).catch((error: unknown) => {
       throw isTemporary(error) || invocation.signal.aborted ? unfinished('promotion', error) : error

@@ -22,7 +22,7 @@ import {
 import { type ComparedKey, compare, SCANNED_PARTITIONS_MAX } from './comparison.ts'
 import type { WriteOptions } from './copied-writes.ts'
 import { withOwnData } from './held-moment.ts'
-import { RevisionScale, RewrittenTags } from './revision-order.ts'
+import { isAlwaysRewritten, RevisionScale, RewrittenTags } from './revision-order.ts'
 import { counterAbove, type Standby } from './standby.ts'
 
 export interface Progress {
@@ -128,11 +128,12 @@ async function survey(
 ): Promise<{ readonly mayDiffer: boolean; readonly storedCount: number }> {
   let [mayDiffer, storedCount] = [false, 0]
   for await (const batch of batches) {
-    for (const { wanted, stored, differs = false } of batch) {
-      mayDiffer ||= differs
+    for (const { key, wanted, stored, differs } of batch) {
+      const isWritten = differs || isAlwaysRewritten(key)
+      mayDiffer ||= isWritten
       if (stored) storedCount++
       if (wanted) scale.add(wanted.revision)
-      if (wanted && differs) tags.add(wanted)
+      if (wanted && isWritten) tags.add(wanted)
     }
   }
   return { mayDiffer, storedCount }

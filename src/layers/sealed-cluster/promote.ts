@@ -24,6 +24,8 @@ export interface PromoteOptions {
   readonly epoch?: number
   /** Also promotes a standby that has no whole moment. */
   readonly force?: boolean
+  /** The source stays in use, so a copier that ends rehearsals may revert this promotion. */
+  readonly isRehearsal?: boolean
 }
 
 export interface Promoted {
@@ -47,7 +49,7 @@ export async function promote(target: Cluster, options: PromoteOptions = {}): Pr
     const role = await readRole(target)
     if (role.epoch !== epoch || !isSealedEpoch(epoch)) {
       if (role.cursor && !isSealedEpoch(role.epoch))
-        await endCursor(target, role.cursor, role.revision)
+        await endCursor(target, role.cursor, role.revision, options.isRehearsal)
       return { promotion: role.promotion, time: role.cursor?.time, wasStandby: false }
     }
     try {
@@ -67,7 +69,7 @@ export async function reopen(standby: Standby): Promise<void> {
 async function promoteFrom(
   target: Cluster,
   role: ClusterRole,
-  { onProgress, force = false }: PromoteOptions
+  { onProgress, force = false, isRehearsal }: PromoteOptions
 ): Promise<Promoted> {
   // Without a cursor, a rejoin may be saving the unsent changes.
   const cursor = role.cursor ?? {
@@ -88,7 +90,8 @@ async function promoteFrom(
   const counter = await counterAbove(standby, cursor)
   const promotion = stamp === 0 ? undefined : { source, stamp, counter }
   // The old source must not rejoin a part of its data, not even by an earlier promotion.
-  await open(standby, isForced ? { source: cursor.cluster, stamp, counter } : promotion)
+  const recorded = isForced ? { source: cursor.cluster, stamp, counter } : promotion
+  await open(standby, recorded, isRehearsal)
   return { promotion, time, isPartial: isForced, wasStandby: true }
 }
 
@@ -141,19 +144,21 @@ async function returnToWhole(
 
 async function open(
   { cluster, cursor, revision }: Standby,
-  promotion: Promotion | undefined
+  promotion: Promotion | undefined,
+  isRehearsal = false
 ): Promise<void> {
   await unsealAll(cluster, { epoch: cursor.epoch, promotion })
-  await endCursor(cluster, cursor, revision)
+  await endCursor(cluster, cursor, revision, isRehearsal)
 }
 
 /** After a whole copy, only a copier that ends rehearsals could revert the promotion. */
 async function endCursor(
   { context, timeoutMs, signal }: Cluster,
   { revertsPromotions, isRejoin, stamp }: StandbyCursor,
-  revision: number
+  revision: number,
+  isRehearsal = false
 ): Promise<void> {
-  const needsGuard = revertsPromotions || (isRejoin && stamp === 0)
+  const needsGuard = (revertsPromotions && !isRehearsal) || (isRejoin && stamp === 0)
   const write = needsGuard ? { put: CURSOR_KEY, value: GUARD } : { delete: CURSOR_KEY }
   await bytesClient(context, timeoutMs).txn(
     { if: [{ key: CURSOR_KEY, revision }], ops: [write] },

@@ -1,10 +1,13 @@
 import { partitionOfPrefix } from '../../base/protocol/keys/partitioning.ts'
 import { NUMBERS_PER_CLUSTER } from '../../base/protocol/limits.ts'
+import { JOB_KEYS } from '../../base/protocol/queue/jobs.ts'
 import { sectionOfKey } from '../../base/protocol/redis/databases.ts'
+import { toByteString } from '../../client/redis/byte-string.ts'
 import type { StoredKey } from '../moments/moment-data.ts'
 
 const RANGE_REVISIONS = 2 ** 20
 const TAG_BUCKETS = 2 ** 16
+const ATTEMPT_COUNT = new RegExp(`queue/\\{[^{}]+\\}/${JOB_KEYS.tries}`)
 
 /**
  * Maps the source's revisions to numbers from 0, in the same order. Each restore and promotion has
@@ -68,6 +71,13 @@ export class RewrittenTags {
     return bucket !== undefined && stored.revision >= (this.#floors[bucket] as number)
   }
 }
+
+/**
+ * Whether a key must be written even if it is equal. A job's attempt has ended if its error is newer
+ * than its count of attempts, and no comparison shows that either was written with the same value.
+ */
+export const isAlwaysRewritten = (key: Uint8Array): boolean =>
+  hasOrderedRevision(key) && ATTEMPT_COUNT.test(toByteString(key))
 
 export const hasOrderedRevision = (key: Uint8Array): boolean => bucketOf(key) !== undefined
 

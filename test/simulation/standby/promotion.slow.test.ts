@@ -2,17 +2,21 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { CURSOR_KEY } from '../../../src/base/protocol/backup/standby.ts'
+import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { errorOf, failure } from '../../../src/base/protocol/errors.ts'
 import type { Invocation } from '../../../src/cli/result.ts'
 import type { SettingValues } from '../../../src/cli/settings.ts'
 import { rejoinHooks } from '../../../src/cli/standby/follow.ts'
 import type { Cluster } from '../../../src/layers/moments/cluster.ts'
+import { queue } from '../../../src/layers/queue/index.ts'
 import type { Progress } from '../../../src/layers/sealed-cluster/align.ts'
 import { promote } from '../../../src/layers/sealed-cluster/promote.ts'
-import { follow } from '../../../src/layers/standby/follow.ts'
+import { type FollowEvent, follow } from '../../../src/layers/standby/follow.ts'
+import { toArray } from '../../support/files/workload.ts'
 import { temporaryDirectory } from '../../support/storage/layouts.ts'
+import { momentOf, restoreToMoment } from '../backup/moment-fixture.ts'
 import { numbered } from '../redis/connection.ts'
-import { ELEMENTS, putsOf, startPair } from './fixture.ts'
+import { dropHistory, ELEMENTS, putsOf, startPair } from './fixture.ts'
 import { checkMoments, ORDERED } from './moments.ts'
 import { cursorOf } from './sites.ts'
 
@@ -45,6 +49,36 @@ test.each([
   expect(reports.at(-1)?.keys).toBeLessThan(keysMax)
   await world.run(200)
   expect(checkMoments(east, west)).toBeGreaterThan(1)
+})
+
+test('a job whose attempt has failed with the same error does not seem to run', async () => {
+  const { east, world, source, target, copy, run } = await startPair('same error')
+  const id = await run(queue(source.kv, 'mail').add('hello'))
+  const write = (kind: string, value: string) =>
+    run(source.kv.put(`queue/{mail}/${kind}/${id}`, value))
+  await write('error', 'refused')
+  await write('tries', '2')
+  await copy()
+  await write('error', 'refused')
+  dropHistory(east)
+  await world.run(1_000)
+  expect(await copy()).toContainEqual({ type: 'aligning', why: 'compacted' })
+  await run(promote(target))
+  const jobs = await run(toArray(queue(target.kv, 'mail').pendingJobs()))
+  expect(jobs).toMatchObject([{ state: 'waiting', attempts: 2 }])
+})
+
+test('a restore of some keys does not take a copied step for one transaction', async () => {
+  const { source, target, copy, run } = await startPair('partial restore')
+  await run(source.kv.put('in/a', 'old'))
+  await copy()
+  const at = await run(momentOf(target.kv))
+  await run(Promise.all([source.kv.put('in/a', 'new'), source.kv.put('out', 'new')]))
+  await copy()
+  await run(promote(target))
+  const { doubt } = await run(restoreToMoment(target.kv, { at, prefix: 'in/' }))
+  expect(doubt).toMatchObject({ outside: utf8('out'), isCertain: false })
+  expect(await run(target.kv.getMany(['in/a', 'out']))).toEqual(['old', 'new'])
 })
 
 test('a rejoin accepts the file of its own earlier attempt, but no other', async () => {
@@ -127,6 +161,23 @@ test('--yes ends a rehearsal, unless the promotion has ended the same command', 
   await run(target.kv.put('a', '2'))
   await start({ promotion: 2 })
   await expect(start({ promotion: 2 })).rejects.toThrow('--promotion 3"')
+})
+
+test('a script can repeat a rehearsal, but does not revert a real promotion', async () => {
+  const { source, target, copy, run, world } = await startPair('repeated rehearsal')
+  await copy()
+  const values: SettingValues = new Map(Object.entries({ afterRehearsal: true, yes: true }))
+  const startCopier = (onEvent?: (event: FollowEvent) => void) => {
+    const hooks = rejoinHooks({ values } as Invocation, source, target, () => {})
+    return follow(source, target, { rejoin: { ...hooks, saveUnsent: async () => {} }, onEvent })
+  }
+  for (const isRehearsal of [true, true, false]) {
+    const seen = new Set<string>()
+    world.spawn(startCopier(({ type }) => seen.add(type)))
+    await world.until(() => seen.has('moment'))
+    await run(promote(target, { isRehearsal }))
+  }
+  await expect(run(startCopier())).rejects.toThrow('--promotion 3"')
 })
 
 test.each(['has ended', 'still runs'])(
