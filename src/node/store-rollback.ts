@@ -1,6 +1,5 @@
 import path from 'node:path'
 import { type Disk, DiskFault, isOutOfSpace } from '../base/platform/disk.ts'
-import { errorMessage } from '../base/platform/errors.ts'
 import { silentLogger } from '../base/platform/logger.ts'
 import type { StateStore } from '../base/platform/state-store.ts'
 import { removeTemporary } from '../base/platform/temporary-files.ts'
@@ -8,7 +7,7 @@ import { Malformed } from '../base/protocol/bytes.ts'
 import { OLD_STORES } from '../core/migration/stores/old-stores.ts'
 import { hasAllValueFiles, isReplayable } from '../core/recovery/replayability.ts'
 import { LOG_END_KEY, readRecord } from '../core/runtime/node-records.ts'
-import { isFileError } from '../core/storage/disk/file-errors.ts'
+import { fileFault, isFileError } from '../core/storage/disk/file-errors.ts'
 import { openFiles } from '../core/storage/disk/files.ts'
 import { LogCorrupt } from '../core/storage/errors.ts'
 import { LINK_PREFIX } from '../core/storage/leveldb/formats/file-names.ts'
@@ -42,8 +41,7 @@ export async function rollBackDamagedBatch(
       logger.log('error', 'store rolled back', { file: path.join(directory, batch.name) })
     })
   } catch (cause) {
-    if (!isFileError(cause)) throw cause
-    throw new DiskFault(`cannot repair ${directory}: ${errorMessage(cause)}`, { cause })
+    throw fileFault(`repair ${directory}`, cause)
   }
 }
 

@@ -163,8 +163,8 @@ export const DURABILITY_MUTANTS: readonly Mutant[] = [
     edits: [
       {
         file: 'src/core/storage/leveldb/verification/table-verifier.ts',
-        from: '    checkWriteAheadLogs(logs)\n',
-        to: ''
+        from: 'checkWriteAheadLogs(logs.map(',
+        to: 'checkWriteAheadLogs(logs.slice(0, 0).map('
       }
     ]
   },

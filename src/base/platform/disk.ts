@@ -189,6 +189,16 @@ export function* awaitDisk<T = void>(
   return result as T
 }
 
+/** Like `awaitDisk`, but passes a fault to `onFault`. The coroutine then never resumes. */
+export function awaitDiskOr<T = void>(
+  onFault: (fault: DiskFault) => void,
+  start: Parameters<typeof awaitDisk<T>>[0]
+): Coroutine<T> {
+  return suspend<T>((done) =>
+    start((fault, result) => (fault ? onFault(fault) : done(result as T)))
+  )
+}
+
 /** Returns undefined if the file does not exist. Throws DiskFault. */
 export function readFile(disk: Pick<Disk, 'size' | 'read'>, name: string): Uint8Array | undefined {
   const size = disk.size(name)

@@ -8,6 +8,7 @@ import {
   type StateStore,
   type StateWrite
 } from '../../base/platform/state-store.ts'
+import { sumOf } from '../../base/platform/sum.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../base/protocol/limits.ts'
 import { PROTOCOL_VERSION } from '../../base/protocol/links/handshake.ts'
@@ -28,12 +29,7 @@ import {
   readRange
 } from './cache/range-read.ts'
 import { RecordCache, type Slot } from './cache/record-cache.ts'
-import {
-  openRowMemory,
-  ROW_MEMORY_LIMITS,
-  type RowMemory,
-  type RowMemoryLimits
-} from './cache/row-memory.ts'
+import { openRowMemory, ROW_MEMORY_LIMITS, type RowMemoryLimits } from './cache/row-memory.ts'
 import { StaleDataCleaner } from './cache/store-cleanup.ts'
 import { WriteQueue } from './cache/write-queue.ts'
 import { purgeSteps } from './compaction/purge.ts'
@@ -141,14 +137,9 @@ export class WriteBackCache {
   readonly #store: SeparatedStore
   readonly #queue: WriteQueue
   readonly #cleaner: StaleDataCleaner
-  readonly #recordCache: RecordCache
-  readonly #rowMemory: RowMemory
-  readonly #directoryBudget: DirectoryBudget
   readonly #nodeKeys: NodeKeys
-  readonly #largeRowSizes = new LargeRowSizes()
-  readonly #keyFilterBudget: KeyFilterBudget
   readonly #onFault: (fault: DiskFault) => void
-  readonly #isIntact: GroupCacheDeps['isIntact']
+  readonly #groupDeps: Omit<GroupCacheDeps, 'onDirty'>
   readonly #groups = new Map<GroupId, GroupCache>()
   readonly #dirty = new Set<GroupId>()
   #flushing = false
@@ -172,11 +163,6 @@ export class WriteBackCache {
     })
     this.#rows = rows
     this.#store = store
-    this.#recordCache = new RecordCache(options.cacheBytes ?? CACHE_BYTES, hashSeed)
-    // The key filters and the cleaner need only keys, so they read `rows` and no value file.
-    const filters = { store: rows, hashSeed, missesMin, bytesMax: KEY_FILTER_BYTES, onFault }
-    this.#keyFilterBudget = new KeyFilterBudget(filters)
-    this.#isIntact = options.isIntact ?? (() => true)
     const { version: supported = PROTOCOL_VERSION } = options
     const version = store.get(VERSION_KEY)?.[0] ?? 0
     if (version > supported) {
@@ -185,7 +171,7 @@ export class WriteBackCache {
           `this one knows ${supported}. Start the version that wrote it, or a newer one.`
       )
     }
-    this.#rowMemory = openRowMemory(store, options.valueDisk, {
+    const rowMemory = openRowMemory(store, options.valueDisk, {
       ...(options.valueLimits ?? VALUE_LIMITS),
       ...(options.rowMemoryLimits ?? ROW_MEMORY_LIMITS)
     })
@@ -206,17 +192,30 @@ export class WriteBackCache {
         store.writeInBackground(this.keyIndex.withEntries(batch), done)
     })
     this.keyIndex = new KeyIndex({ rows, room: store.room, queue: this.#queue, onFault })
-    this.#directoryBudget = new DirectoryBudget(options.directoryBytes ?? DIRECTORY_BYTES)
+    const directoryBudget = new DirectoryBudget(options.directoryBytes ?? DIRECTORY_BYTES)
     this.#nodeKeys = new NodeKeys({
       rows,
       index: this.keyIndex,
-      budget: this.#directoryBudget,
+      budget: directoryBudget,
       unflushedSlots: () => this.#unflushedSlots(),
       generationOf: (group) => this.#group(group).generation,
       prefetch: (used, done) => this.prefetch(used, done, PAGE_BYTES),
       onFault
     })
-    this.#cleaner = new StaleDataCleaner(rows, this.#queue, options.onFault)
+    // The key filters and the cleaner need only keys, so they read `rows` and no value file.
+    const filters = { store: rows, hashSeed, missesMin, bytesMax: KEY_FILTER_BYTES, onFault }
+    this.#groupDeps = {
+      store,
+      cache: new RecordCache(options.cacheBytes ?? CACHE_BYTES, hashSeed),
+      rowMemory,
+      directoryBudget,
+      nodeKeys: this.#nodeKeys,
+      keyFilterBudget: new KeyFilterBudget(filters),
+      largeRowSizes: new LargeRowSizes(),
+      isIntact: options.isIntact ?? (() => true),
+      onDamage: onFault
+    }
+    this.#cleaner = new StaleDataCleaner(rows, this.#queue, onFault)
     this.setVersion(WRITTEN_VERSION_MIN)
     this.#cleaner.start()
   }
@@ -259,9 +258,7 @@ export class WriteBackCache {
   }
 
   #sumOfDirty(bytesOf: (group: GroupCache) => number): number {
-    let bytes = 0
-    for (const group of this.#dirty) bytes += bytesOf(this.#group(group))
-    return bytes
+    return sumOf(this.#dirty, (group) => bytesOf(this.#group(group)))
   }
 
   /** The latest value of each row that is not in the store yet. */
@@ -413,7 +410,7 @@ export class WriteBackCache {
     return new GroupView(this.#store, [this.#group(group).prefix])
   }
 
-  /** The same for a transfer, in the order that is cheapest to read. `groups` must ascend. */
+  /** A view for a transfer, in the order that is cheapest to read. `groups` must ascend. */
   snapshotToSend(...groups: readonly GroupId[]): GroupView {
     const prefixes = groups.map((group) => this.#group(group).prefix)
     return new GroupView(this.#store, prefixes, this.#store.sortedBytesMax)
@@ -595,19 +592,7 @@ export class WriteBackCache {
 
   #openGroup(group: GroupId): GroupCache {
     const onDirty = (): void => void this.#dirty.add(group)
-    const deps = {
-      store: this.#store,
-      cache: this.#recordCache,
-      rowMemory: this.#rowMemory,
-      directoryBudget: this.#directoryBudget,
-      nodeKeys: this.#nodeKeys,
-      keyFilterBudget: this.#keyFilterBudget,
-      largeRowSizes: this.#largeRowSizes,
-      isIntact: this.#isIntact,
-      onDamage: this.#onFault,
-      onDirty
-    }
-    const opened = new GroupCache(group, deps)
+    const opened = new GroupCache(group, { ...this.#groupDeps, onDirty })
     this.#groups.set(group, opened)
     return opened
   }

@@ -1,8 +1,10 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault, type Done } from '../../../base/platform/disk.ts'
+import { Semaphore } from '../../../base/platform/semaphore.ts'
 import type { StateStore } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
+import { inSlot } from '../../storage/disk/disk-waits.ts'
 import { readManifest, type TableFile } from '../../storage/leveldb/formats/file-formats.ts'
 import { currentManifest, fileName } from '../../storage/leveldb/formats/file-names.ts'
 import { IntervalTree } from '../../storage/structures/interval-tree.ts'
@@ -20,7 +22,14 @@ export function compactingOldTables(store: StateStore, directory: string): State
   const tables = new IntervalTree<TableFile>()
   for (const table of manifest.tables.values())
     if (table.bytes >= TABLE_BYTES_MIN) tables.add(table)
-  const inTurn = oneAtATime()
+  const writer = new Semaphore(1)
+  const inTurn = (write: (end: Done) => void, done: Done): void =>
+    inSlot(writer, (leave) =>
+      write((fault) => {
+        leave()
+        done(fault)
+      })
+    )
   const keysToRewrite = (first: Uint8Array, last: Uint8Array): Uint8Array[] =>
     [...tables.overlapping(first, last)]
       .filter(({ number }) => fs.existsSync(path.join(directory, fileName(number, 'ldb'))))
@@ -45,19 +54,5 @@ export function compactingOldTables(store: StateStore, directory: string): State
       if (keys.length === 0) compact(undefined)
       else inTurn((end) => rewrite(keys, end), compact)
     }
-  }
-}
-
-/** Returns a function that starts each piece of work once the one before has ended. */
-function oneAtATime(): (work: (end: Done) => void, done: Done) => void {
-  const queue: (() => void)[] = []
-  return (work, done) => {
-    const start = (): void =>
-      work((fault) => {
-        queue.shift()
-        queue[0]?.()
-        done(fault)
-      })
-    if (queue.push(start) === 1) start()
   }
 }

@@ -1,5 +1,5 @@
-import { type Coroutine, suspend } from '../../../base/platform/coroutine.ts'
-import type { DiskFault } from '../../../base/platform/disk.ts'
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
+import { awaitDisk } from '../../../base/platform/disk.ts'
 import {
   type KeyRange,
   PAGE_BYTES,
@@ -137,7 +137,7 @@ export class FlushedRows {
     const batch = writes.map(({ key, value }) => ({ key: this.#storeKey(key), value }))
     // A row that damage has lost gets no delete, so its saved location would outlive the repair.
     this.#stores.values.forgetLocations(this.group)
-    if (batch.length > 0) yield* unlessFailed((done) => this.#stores.queue.write(batch, done))
+    if (batch.length > 0) yield* awaitDisk((done) => this.#stores.queue.write(batch, done))
   }
 
   /**
@@ -147,24 +147,15 @@ export class FlushedRows {
   *rewriteBlock({ first, last }: BlockKeys): Coroutine {
     const { queue, rows } = this.#stores
     const key = unusedKeyAfter(first)
-    yield* unlessFailed((done) => queue.write([{ key, value: undefined }], done))
-    yield* unlessFailed((done) => rows.compact(first, last, done))
+    yield* awaitDisk((done) => queue.write([{ key, value: undefined }], done))
+    yield* awaitDisk((done) => rows.compact(first, last, done))
   }
 
-  *#read(range: KeyRange): Coroutine<readonly PageEntry[]> {
-    const [fault, entries] = yield* suspend<[DiskFault | undefined, readonly PageEntry[]]>((done) =>
-      readLatestPage(this.#stores.rows, range, PAGE_ROWS, (...result) => done(result))
-    )
-    if (fault !== undefined) throw fault
-    return entries
+  #read(range: KeyRange): Coroutine<readonly PageEntry[]> {
+    return awaitDisk((done) => readLatestPage(this.#stores.rows, range, PAGE_ROWS, done))
   }
 
   #storeKey(key: Uint8Array): Uint8Array {
     return concatBytes([this.#prefix, key])
   }
-}
-
-function* unlessFailed(start: (done: (fault: DiskFault | undefined) => void) => void): Coroutine {
-  const fault = yield* suspend(start)
-  if (fault !== undefined) throw fault
 }

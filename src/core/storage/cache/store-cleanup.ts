@@ -1,7 +1,9 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { DiskFault } from '../../../base/platform/disk.ts'
+import { type Coroutine, runCoroutine, suspend } from '../../../base/platform/coroutine.ts'
+import { awaitDiskOr, type DiskFault } from '../../../base/platform/disk.ts'
 import {
   type KeyRange,
+  type PageEntry,
   readLatestPage,
   type StateStore,
   type StateWrite
@@ -18,6 +20,7 @@ import {
   staleMarkerKey,
   statePrefix
 } from '../layout/store-keys.ts'
+import type { OnBackgroundWrite } from '../values/background-room.ts'
 import { readAll } from './range-read.ts'
 import type { WriteQueue } from './write-queue.ts'
 
@@ -87,52 +90,45 @@ export class StaleDataCleaner {
   }
 
   #next(): void {
-    if (this.#busy || this.#stopped) return
-    const next = this.#waiting.shift()
-    if (next === undefined) return
+    if (!this.#busy) runCoroutine(this.#deleteWaiting(), () => this.#stopped)
+  }
+
+  *#deleteWaiting(): Coroutine {
     this.#busy = true
-    const [group, generation] = next
-    // The current state must not be deleted, even if it is wrongly marked as stale.
-    if (currentGeneration(this.#store, group) === generation) {
-      const problem = `the current state of ${groupName(group)} is marked for deletion`
-      this.#onFault(new StoreDamaged(`${problem}: the store is damaged`))
-      return
+    for (const [group, generation] of this.#waiting) {
+      // The current state must not be deleted, even if it is wrongly marked as stale.
+      if (currentGeneration(this.#store, group) === generation) {
+        const problem = `the current state of ${groupName(group)} is marked for deletion`
+        return this.#onFault(new StoreDamaged(`${problem}: the store is damaged`))
+      }
+      yield* this.#delete(prefixRange(statePrefix(group, generation)))
+      yield* this.#write([{ key: staleMarkerKey(group, generation), value: undefined }])
     }
-    this.#delete(prefixRange(statePrefix(group, generation)), () => {
-      this.#write([{ key: staleMarkerKey(group, generation), value: undefined }], () => {
-        this.#busy = false
-        this.#next()
-      })
-    })
+    this.#waiting.length = 0
+    this.#busy = false
   }
 
-  #delete(range: KeyRange, done: () => void): void {
-    if (this.#stopped) return
-    readLatestPage(this.#store, range, BATCH_KEYS, (fault, entries) => {
+  *#delete(range: KeyRange): Coroutine {
+    for (let rest = range; ;) {
+      const entries = yield* awaitDiskOr<readonly PageEntry[]>(this.#onFault, (done) =>
+        readLatestPage(this.#store, rest, BATCH_KEYS, done)
+      )
       const last = entries.at(-1)
-      if (fault !== undefined) this.#onFault(fault)
-      else if (this.#stopped) return
-      else if (last === undefined) done()
-      else {
-        const batch = entries.map(([key, { length }]) => ({
-          key,
-          value: undefined,
-          replacedBytes: length
-        }))
-        this.#write(batch, () => this.#delete(rangeAfter(range, last[0]), done))
-      }
-    })
+      if (last === undefined) return
+      yield* this.#write(
+        entries.map(([key, { length }]) => ({ key, value: undefined, replacedBytes: length }))
+      )
+      rest = rangeAfter(rest, last[0])
+    }
   }
 
-  #write(batch: readonly StateWrite[], done: () => void): void {
-    if (this.#stopped) return
-    this.#queue.writeInBackground(
-      (write) => write(batch),
-      (fault, isWritten) => {
-        if (fault !== undefined) this.#onFault(fault)
-        else if (isWritten) done()
-        else this.#resume = () => this.#write(batch, done)
-      }
-    )
+  *#write(batch: readonly StateWrite[]): Coroutine {
+    const tryWrite = (done: OnBackgroundWrite): void =>
+      this.#queue.writeInBackground((write) => write(batch), done)
+    while (!(yield* awaitDiskOr<boolean>(this.#onFault, tryWrite))) {
+      yield* suspend((resume) => {
+        this.#resume = resume
+      })
+    }
   }
 }

@@ -1,12 +1,13 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import type { DiskFault } from '../../../base/platform/disk.ts'
+import { type Coroutine, spawn } from '../../../base/platform/coroutine.ts'
+import { awaitDiskOr, type DiskFault } from '../../../base/platform/disk.ts'
 import type { KeyRange, StateStore } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import type { DiskLevel } from '../../../base/protocol/limits.ts'
 import { ALL_STATES, groupRange, KEY_INDEX_PREFIX, prefixRange } from '../layout/store-keys.ts'
-import { type EstimateBytes, findSliceEnd } from './slices.ts'
-import { StaleData, type StaleRange } from './stale-data.ts'
+import { findSliceEnd } from './slices.ts'
+import { StaleData } from './stale-data.ts'
 
 type Store = Pick<StateStore, 'estimateBytes' | 'compact' | 'deleteObsoleteFiles'>
 
@@ -111,109 +112,80 @@ export class CompactionScheduler {
       const isBusy = bytesPerMs > BUSY_BYTES_PER_MS
       this.#policy = POLICIES[level === 'low' ? 'low' : isBusy ? 'busy' : 'quiet']
       this.#lastCheck = { at: now, changedBytes: this.stale.changedBytes }
-      this.#work((done) => this.#check(done))
-      return
+      return this.#work(this.#check())
     }
     const queues = [this.#pass, this.#unpurged, level === 'low' ? this.#unvisited : []]
     const ranges = queues.find(({ length }) => length > 0)
-    if (ranges !== undefined && now >= this.#resumeAt) {
-      this.#work((done) => this.#compactSlice(ranges, done))
-    }
+    if (ranges !== undefined && now >= this.#resumeAt) this.#work(this.#compactSlice(ranges))
   }
 
   #deleteObsoleteFiles(): void {
     const { deleteObsoleteFiles } = this.#store
     if (deleteObsoleteFiles === undefined || this.#now < this.#obsoleteCheckAt) return
     this.#obsoleteCheckAt = this.#now + OBSOLETE_CHECK_MS
-    this.#work((done) => deleteObsoleteFiles((fault) => (fault ? this.#onFault(fault) : done())))
+    this.#work(awaitDiskOr(this.#onFault, deleteObsoleteFiles))
   }
 
-  #work(run: (done: () => void) => void): void {
+  #work(work: Coroutine): void {
     this.#isWorking = true
-    run(() => {
+    spawn(work, () => {
       this.#isWorking = false
     })
   }
 
-  readonly #estimate: EstimateBytes = (range, done) => {
-    this.#store.estimateBytes(range, (fault, bytes) => (fault ? this.#onFault(fault) : done(bytes)))
+  #estimate(range: KeyRange): Coroutine<number> {
+    return awaitDiskOr(this.#onFault, (done) => this.#store.estimateBytes(range, done))
   }
 
-  #check(done: () => void): void {
+  /** Plans a pass if there is enough stale data. */
+  *#check(): Coroutine {
     const { stale } = this
     const policy = this.#policy
-    this.#estimate(ALL_STATES, (storedBytes) => {
-      this.storedBytes = storedBytes
-      if (this.#pass.length > 0 || storedBytes <= policy.bytesMin) return done()
-      this.#addMeasured(() => {
-        const isSteady = policy !== POLICIES.low && this.#now < this.#steadyUntil
-        const bytes = isSteady ? stale.shrunkBytes : stale.bytes
-        const liveBytes = Math.max(0, storedBytes - bytes)
-        if (bytes > policy.bytesMin + policy.ratio * liveBytes) this.#plan(stale.take(), 0, done)
-        else done()
-      })
-    })
+    this.storedBytes = yield* this.#estimate(ALL_STATES)
+    if (this.#pass.length > 0 || this.storedBytes <= policy.bytesMin) return
+    yield* this.#addMeasured()
+    const isSteady = policy !== POLICIES.low && this.#now < this.#steadyUntil
+    const bytes = isSteady ? stale.shrunkBytes : stale.bytes
+    const liveBytes = Math.max(0, this.storedBytes - bytes)
+    if (bytes <= policy.bytesMin + policy.ratio * liveBytes) return
+    for (const range of stale.take()) {
+      const storedBytes = yield* this.#estimate(range)
+      if (range.bytes >= (policy.ratio / 2) * storedBytes) yield* this.#addToPass(range)
+      else stale.putBack(range)
+    }
   }
 
-  #addMeasured(done: () => void): void {
-    const [next] = this.#measured
-    if (next === undefined) {
-      done()
-      return
-    }
-    const [group, liveBytes] = next
-    this.#measured.delete(group)
-    const range = groupRange(group)
-    this.#estimate(range, (storedBytes) => {
+  *#addMeasured(): Coroutine {
+    for (const [group, liveBytes] of this.#measured) {
+      this.#measured.delete(group)
+      const range = groupRange(group)
+      const storedBytes = yield* this.#estimate(range)
       const bytes = storedBytes - Math.max(0, liveBytes - this.#separatedBytes(range))
       if (bytes > 0) this.stale.add({ ...range, bytes })
       // A mostly stale group has lost keys, whose entries in the key index may take as much.
       if (2 * bytes > storedBytes) this.stale.putBack({ ...prefixRange(KEY_INDEX_PREFIX), bytes })
-      this.#addMeasured(done)
-    })
-  }
-
-  /** Adds the ranges from `index` on to the pass, except those with little stale data. */
-  #plan(ranges: readonly StaleRange[], index: number, done: () => void): void {
-    const range = ranges[index]
-    if (range === undefined) {
-      done()
-      return
     }
-    const next = (): void => this.#plan(ranges, index + 1, done)
-    this.#estimate(range, (storedBytes) => {
-      if (range.bytes >= (this.#policy.ratio / 2) * storedBytes) return this.#addToPass(range, next)
-      this.stale.putBack(range)
-      next()
-    })
   }
 
-  #addToPass(range: KeyRange, done: () => void): void {
+  *#addToPass(range: KeyRange): Coroutine {
     const pass = this.#pass
     const previous = pass.at(-1)
-    const add = (isNear: boolean): void => {
-      if (previous === undefined || !isNear) pass.push(range)
-      else if (compareBytes(range.lt, previous.lt) > 0) {
-        pass[pass.length - 1] = { gte: previous.gte, lt: range.lt }
-      }
-      done()
-    }
-    if (previous === undefined || compareBytes(range.gte, previous.lt) <= 0) add(true)
-    else this.#estimate({ gte: previous.lt, lt: range.gte }, (gap) => add(gap <= GAP_BYTES_MAX))
+    if (previous === undefined) return void pass.push(range)
+    const gap = { gte: previous.lt, lt: range.gte }
+    const hasGap = compareBytes(gap.gte, gap.lt) < 0
+    if (hasGap && (yield* this.#estimate(gap)) > GAP_BYTES_MAX) pass.push(range)
+    else if (compareBytes(range.lt, previous.lt) > 0)
+      pass[pass.length - 1] = { gte: previous.gte, lt: range.lt }
   }
 
-  #compactSlice(ranges: KeyRange[], done: () => void): void {
+  *#compactSlice(ranges: KeyRange[]): Coroutine {
     const range = ranges.shift() as KeyRange
-    findSliceEnd(this.#estimate, range, (end) => {
-      if (compareBytes(end, range.lt) < 0) ranges.unshift({ gte: end, lt: range.lt })
-      const startedAt = this.#now
-      probe('storage: a range with stale data is compacted')
-      this.#store.compact(range.gte, end, (fault) => {
-        if (fault !== undefined) return this.#onFault(fault)
-        const tookMs = Math.min(this.#now - startedAt, SLICE_MS_MAX)
-        this.#resumeAt = this.#now + tookMs * this.#policy.pauseFactor
-        done()
-      })
-    })
+    const end = yield* findSliceEnd((slice) => this.#estimate(slice), range)
+    if (compareBytes(end, range.lt) < 0) ranges.unshift({ gte: end, lt: range.lt })
+    const startedAt = this.#now
+    probe('storage: a range with stale data is compacted')
+    yield* awaitDiskOr(this.#onFault, (done) => this.#store.compact(range.gte, end, done))
+    const tookMs = Math.min(this.#now - startedAt, SLICE_MS_MAX)
+    this.#resumeAt = this.#now + tookMs * this.#policy.pauseFactor
   }
 }

@@ -1,33 +1,29 @@
+import type { Coroutine } from '../../../base/platform/coroutine.ts'
 import type { KeyRange } from '../../../base/platform/state-store.ts'
 import { compareBytes } from '../../../base/protocol/bytes.ts'
 
-export type EstimateBytes = (range: KeyRange, done: (bytes: number) => void) => void
+type EstimateBytes = (range: KeyRange) => Coroutine<number>
 
 /** A slice has between this size on disk and twice as much, unless it ends its range. */
 export const SLICE_BYTES: number = 16 * 1024 * 1024
 /** The search distinguishes keys by this many bytes. Keys that share more stay in one slice. */
 const KEY_BYTES_MAX = 128
 
-/** Finds the end of the first slice of `range` by bisection, without reading a row. */
-export function findSliceEnd(
+/** Finds the end of the first slice of a range by bisection, without reading a row. */
+export function* findSliceEnd(
   estimate: EstimateBytes,
-  { gte, lt }: KeyRange,
-  done: (end: Uint8Array) => void
-): void {
-  /** A slice that ends at `low` is too small, and one that ends at `high` is too large. */
-  const search = (low: Uint8Array, high: Uint8Array): void => {
+  { gte, lt }: KeyRange
+): Coroutine<Uint8Array> {
+  if ((yield* estimate({ gte, lt })) <= 2 * SLICE_BYTES) return lt
+  // A slice that ends at `low` is too small, and one that ends at `high` is too large.
+  for (let [low, high] = [gte, lt]; ;) {
     const middle = middleOf(low, high)
-    if (compareBytes(low, middle) >= 0 || compareBytes(middle, high) >= 0) {
-      done(high)
-      return
-    }
-    estimate({ gte, lt: middle }, (bytes) => {
-      if (bytes < SLICE_BYTES) search(middle, high)
-      else if (bytes > 2 * SLICE_BYTES) search(low, middle)
-      else done(middle)
-    })
+    if (compareBytes(low, middle) >= 0 || compareBytes(middle, high) >= 0) return high
+    const bytes = yield* estimate({ gte, lt: middle })
+    if (bytes < SLICE_BYTES) low = middle
+    else if (bytes > 2 * SLICE_BYTES) high = middle
+    else return middle
   }
-  estimate({ gte, lt }, (bytes) => (bytes > 2 * SLICE_BYTES ? search(gte, lt) : done(lt)))
 }
 
 /** The mean of two keys, read as big-endian numbers of KEY_BYTES_MAX bytes. */

@@ -33,8 +33,9 @@ function readThreads(): Semaphore {
   return threads
 }
 
-function inSlot(slots: Semaphore, read: (done: () => void) => void): void {
-  const start = (): void => read(() => slots.leave(slot))
+/** Starts `work` once it has a slot, which it keeps until it calls `leave`. */
+export function inSlot(slots: Semaphore, work: (leave: () => void) => void): void {
+  const start = (): void => work(() => slots.leave(slot))
   const slot = slots.acquire(start) as Slot
   if (slot.state === 'granted') start()
 }

@@ -29,3 +29,9 @@ export function attempt<T>(action: string, run: () => T): T {
 export function toDiskFault(action: string, cause: unknown): DiskFault {
   return new DiskFault(`cannot ${action}: ${errorMessage(cause)}`, { cause })
 }
+
+/** Like `toDiskFault`, but throws `cause` itself unless it is an error of the file system. */
+export function fileFault(action: string, cause: unknown): DiskFault {
+  if (!isFileError(cause)) throw cause
+  return toDiskFault(action, cause)
+}

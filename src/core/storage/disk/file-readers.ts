@@ -42,7 +42,7 @@ export class FileReaders {
   readInto(name: string, offset: number, space: Uint8Array): Uint8Array {
     const startedAt = this.#now()
     if (startedAt - this.#open(name).checkedAt >= RECHECK_MS) this.#checkedSize(name)
-    const bytes = fill(space, this.#open(name).fd, offset)
+    const bytes = fillFrom(space, this.#open(name).fd, offset)
     onBlockingRead(startedAt)
     return bytes
   }
@@ -102,11 +102,11 @@ export class FileReaders {
 
 /** Returns fewer bytes only at the end of the file. */
 export function readFully(fd: number, offset: number, length: number): Uint8Array {
-  return fill(allocateUninitialized(Math.max(0, length)), fd, offset)
+  return fillFrom(allocateUninitialized(Math.max(0, length)), fd, offset)
 }
 
 /** Returns `bytes`, or a copy of the part that was read if the file ends first. */
-function fill(bytes: Uint8Array, fd: number, offset: number): Uint8Array {
+export function fillFrom(bytes: Uint8Array, fd: number, offset: number): Uint8Array {
   let read = 0
   while (read < bytes.length) {
     const count = fs.readSync(fd, bytes, read, bytes.length - read, offset + read)

@@ -1,4 +1,5 @@
 import { assert, panic } from '../../../base/platform/assert.ts'
+import { firstIndex } from '../../../base/platform/binary-search.ts'
 import type { LogId, ReplicaId } from '../../../base/protocol/ids.ts'
 import { decodeConfiguration } from '../../raft/codec.ts'
 import type {
@@ -232,14 +233,8 @@ export class GroupIndex {
   /** The last entry stored in a segment older than `segment`, if any. */
   lastBefore(segment: number): Index | undefined {
     const ascending = Math.max(this.#head, this.#search(this.#movedEnd))
-    let low = ascending
-    let high = this.#segment.length
-    while (low < high) {
-      const middle = (low + high) >> 1
-      if ((this.#segment[middle] as number) < segment) low = middle + 1
-      else high = middle
-    }
-    if (low > ascending) return (this.#end[low - 1] as Index) - 1
+    const newer = this.#firstRunFrom(ascending, (run) => (this.#segment[run] as number) >= segment)
+    if (newer > ascending) return (this.#end[newer - 1] as Index) - 1
     let run = ascending - 1
     while (run >= this.#head && (this.#segment[run] as number) >= segment) run--
     return run < this.#head ? undefined : (this.#end[run] as Index) - 1
@@ -306,14 +301,11 @@ export class GroupIndex {
 
   /** Finds the first live record that ends after `index`. */
   #search(index: Index): number {
-    let low = this.#head
-    let high = this.#first.length
-    while (low < high) {
-      const middle = (low + high) >> 1
-      if ((this.#end[middle] as Index) <= index) low = middle + 1
-      else high = middle
-    }
-    return low
+    return this.#firstRunFrom(this.#head, (run) => (this.#end[run] as Index) > index)
+  }
+
+  #firstRunFrom(start: number, isPast: (run: number) => boolean): number {
+    return start + firstIndex(this.#first.length - start, (offset) => isPast(start + offset))
   }
 
   #run(at: number): RecordRun {

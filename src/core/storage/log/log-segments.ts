@@ -1,3 +1,5 @@
+import { sumOf } from '../../../base/platform/sum.ts'
+
 export interface Segment {
   readonly number: number
   bytes: number
@@ -40,9 +42,7 @@ export class Segments implements SegmentUsage {
   }
 
   get bytes(): number {
-    let bytes = 0
-    for (const segment of this.#list) bytes += segment.bytes
-    return bytes
+    return sumOf(this.#list, ({ bytes }) => bytes)
   }
 
   begin(): void {

@@ -362,16 +362,11 @@ export class NodeLog {
     assert(!this.#closed, 'the log is already closed')
     this.#closed = true
     this.#onClosed = done
-    if (this.#inFlight === undefined && !this.#removing) this.#closeFile()
+    this.#closeIfIdle()
   }
 
   #index(group: LogId): GroupIndex {
-    let index = this.#groups.get(group)
-    if (index === undefined) {
-      index = new GroupIndex(group, this.#segments)
-      this.#groups.set(group, index)
-    }
-    return index
+    return this.#groups.getOrInsertComputed(group, () => new GroupIndex(group, this.#segments))
   }
 
   #live(group: LogId): GroupIndex {
@@ -517,8 +512,7 @@ export class NodeLog {
     // stopped node.
     for (const done of inFlight) done(this.#fault)
     this.#removeBelow(oldestNeeded)
-    if (this.#inFlight === undefined && !this.#removing && this.#onClosed !== undefined)
-      this.#closeFile()
+    this.#closeIfIdle()
   }
 
   /** Deletes segments oldest first and syncs after each, so that a crash never leaves a gap. */
@@ -540,9 +534,7 @@ export class NodeLog {
       this.#removing = false
       if (fault !== undefined) this.#fail(fault)
       else this.#removeBelow(oldestNeeded)
-      if (!this.#removing && this.#inFlight === undefined && this.#onClosed !== undefined) {
-        this.#closeFile()
-      }
+      this.#closeIfIdle()
     })
   }
 
@@ -574,15 +566,17 @@ export class NodeLog {
     this.#waiting = []
     this.#removing = false
     for (const done of waiting) done(fault)
-    if (this.#onClosed !== undefined) this.#closeFile()
+    if (this.#onClosed !== undefined) this.#closeIfIdle()
     else if (waiting.length === 0) this.#onFault?.(fault)
   }
 
-  #closeFile(): void {
+  /** Completes `close` once no batch is being synced and no segment is being deleted. */
+  #closeIfIdle(): void {
     const done = this.#onClosed
+    if (done === undefined || this.#inFlight !== undefined || this.#removing) return
     this.#onClosed = undefined
     this.#file?.close()
     this.#file = undefined
-    done?.()
+    done()
   }
 }

@@ -10,10 +10,12 @@ import { equalBytes, NO_BYTES } from '../../../../base/protocol/bytes.ts'
  */
 const MARKER = Uint8Array.of(0xfe, 0xff, 0xfe, 0xff)
 
-export const isEmptyPut = ({ value }: StateWrite): boolean => value?.length === 0
+const isEmptyPut = ({ value }: StateWrite): boolean => value?.length === 0
 
-export const withMarker = (write: StateWrite): StateWrite =>
-  isEmptyPut(write) ? { key: write.key, value: MARKER } : write
+export function withMarkers(batch: readonly StateWrite[]): readonly StateWrite[] {
+  if (!batch.some(isEmptyPut)) return batch
+  return batch.map((write) => (isEmptyPut(write) ? { key: write.key, value: MARKER } : write))
+}
 
 export const withoutMarker = (stored: Uint8Array): Uint8Array =>
   equalBytes(stored, MARKER) ? NO_BYTES : stored

@@ -53,7 +53,7 @@ export const FOOTER_BYTES = 48
 export const TABLE_MAGIC: Uint8Array = Uint8Array.of(0x57, 0xfb, 0x80, 0x8b, 0x24, 0x75, 0x47, 0xdb)
 /** Compression type u8 and checksum u32. */
 export const BLOCK_TRAILER_BYTES = 5
-const COMPRESSION = { none: 0, snappy: 1 } as const
+export const COMPRESSION = { none: 0, snappy: 1 } as const
 
 /** The contents of a LevelDB manifest, the append-only file that lists the tables in use. */
 export class Manifest {

@@ -3,6 +3,7 @@ import { ByteWriter, concatBytes, utf8 } from '../../../../base/protocol/bytes.t
 import { FILTER_NAME, type FilteredBlock, filterBlock } from './bloom-filter.ts'
 import {
   BLOCK_TRAILER_BYTES,
+  COMPRESSION,
   checksumOf,
   FIELD,
   FOOTER_BYTES,
@@ -26,7 +27,6 @@ export interface DataBlock extends Pick<FilteredBlock, 'hashes'> {
   readonly separator: Uint8Array
 }
 
-const COMPRESSION = { none: 0, snappy: 1 } as const
 const COMPARATOR = 'leveldb.BytewiseComparator'
 
 /** Every entry is a restart point, as an index requires. Compression makes up for that. */

@@ -1,6 +1,7 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { ByteReader, equalBytes, Malformed } from '../../../../base/protocol/bytes.ts'
+import { readFully } from '../../disk/file-readers.ts'
 import {
   FOOTER_BYTES,
   KEY_SUFFIX_BYTES,
@@ -10,7 +11,6 @@ import {
   TableIndex
 } from './file-formats.ts'
 import { fileName } from './file-names.ts'
-import { withFileReader } from './file-reader.ts'
 import { fixed32At } from './little-endian.ts'
 import { SNAPPY_RATIO_MAX } from './snappy.ts'
 
@@ -24,23 +24,25 @@ export interface LoadedTable {
  * few bytes, and checks no checksum. Throws Malformed or an error of the file system.
  */
 export function compressedIndexBytes(file: string): number {
-  const { size } = fs.statSync(file)
-  if (size < FOOTER_BYTES) throw new Malformed('the table has no footer')
-  let bytes = 0
-  withFileReader(file, (read) => {
-    const end = read(size - FOOTER_BYTES, size)
+  const fd = fs.openSync(file, 'r')
+  try {
+    const { size } = fs.fstatSync(fd)
+    if (size < FOOTER_BYTES) throw new Malformed('the table has no footer')
+    const end = readFully(fd, size - FOOTER_BYTES, FOOTER_BYTES)
     if (!equalBytes(end.subarray(-TABLE_MAGIC.length), TABLE_MAGIC))
       throw new Malformed('the footer has a wrong magic number')
     const footer = new ByteReader(end)
     // The first two numbers locate the metaindex.
     const [, , offset = 0, length = 0] = Array.from({ length: 4 }, () => footer.varint())
     if (offset + length >= size) throw new Malformed('the index ends beyond the file')
-    const [compression] = read(offset + length, offset + length + 1)
+    const [compression] = readFully(fd, offset + length, 1)
     // Snappy begins with the original length.
-    if (compression !== 0) bytes = new ByteReader(read(offset, offset + 8)).varint()
+    const bytes = compression === 0 ? 0 : new ByteReader(readFully(fd, offset, 8)).varint()
     if (bytes > SNAPPY_RATIO_MAX * length) throw new Malformed('the index has a wrong length')
-  })
-  return bytes
+    return bytes
+  } finally {
+    fs.closeSync(fd)
+  }
 }
 
 /** Reads a whole table into memory. Throws Malformed or an error of the file system. */

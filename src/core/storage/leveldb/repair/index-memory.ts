@@ -1,13 +1,12 @@
 import { randomInt } from 'node:crypto'
 import fs from 'node:fs'
 import path from 'node:path'
-import { DiskFault } from '../../../../base/platform/disk.ts'
-import { errorMessage } from '../../../../base/platform/errors.ts'
+import type { DiskFault } from '../../../../base/platform/disk.ts'
 import type { Logger } from '../../../../base/platform/logger.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
 import { sum } from '../../../../base/platform/sum.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
-import { isFileError } from '../../disk/file-errors.ts'
+import { fileFault, isFileError } from '../../disk/file-errors.ts'
 import { spaceUnder } from '../../disk/files.ts'
 import { StoreNeedsRestart } from '../../errors.ts'
 import { isUncompressed, UNCOMPRESSED_FILE } from '../database/table-options.ts'
@@ -121,8 +120,7 @@ export async function openWithinIndexMemory(
     if (fs.existsSync(path.join(directory, 'CURRENT'))) sizes = measureIndexes(directory, sizes)
     await reduceOversized(directory, sizes, options)
   } catch (cause) {
-    if (!isFileError(cause)) throw cause
-    throw new DiskFault(`cannot open ${directory}: ${errorMessage(cause)}`, { cause })
+    throw fileFault(`open ${directory}`, cause)
   }
   const openTablesMax = Math.min(
     options.openTablesMax,
@@ -204,8 +202,7 @@ function watchingIndexes(
         return undefined
       return new StoreNeedsRestart(`the indexes of the tables in ${directory} need too much memory`)
     } catch (cause) {
-      if (!isFileError(cause)) throw cause
-      return new DiskFault(`cannot measure ${directory}: ${errorMessage(cause)}`, { cause })
+      return fileFault(`measure ${directory}`, cause)
     }
   }
   const write: StateStore['write'] = (batch, done) => {

@@ -1,11 +1,11 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault } from '../../../../base/platform/disk.ts'
-import { errorCode, errorMessage } from '../../../../base/platform/errors.ts'
+import { errorCode } from '../../../../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../../../../base/platform/logger.ts'
 import type { StateStore } from '../../../../base/platform/state-store.ts'
 import { syncParentNow } from '../../disk/directory-sync.ts'
-import { isFileError } from '../../disk/file-errors.ts'
+import { fileFault, isFileError } from '../../disk/file-errors.ts'
 import { type LevelOptions, openLevel } from '../database/open-level.ts'
 import { currentManifest } from '../formats/file-names.ts'
 import { readMarker } from './marker.ts'
@@ -52,8 +52,7 @@ export async function openSafeLevel(
       throw error
     }
   } catch (cause) {
-    if (!isFileError(cause)) throw cause
-    throw new DiskFault(`cannot open ${directory}: ${errorMessage(cause)}`, { cause })
+    throw fileFault(`open ${directory}`, cause)
   }
 }
 

@@ -1,11 +1,10 @@
 import fs from 'node:fs'
 import path from 'node:path'
-import { DiskFault } from '../../../../base/platform/disk.ts'
-import { errorCode, errorMessage } from '../../../../base/platform/errors.ts'
+import { errorCode } from '../../../../base/platform/errors.ts'
 import { type Logger, silentLogger } from '../../../../base/platform/logger.ts'
 import { compareBytes, equalBytes, Malformed, NO_BYTES } from '../../../../base/protocol/bytes.ts'
 import { syncDirectoryNow } from '../../disk/directory-sync.ts'
-import { isFileError } from '../../disk/file-errors.ts'
+import { fileFault, isFileError } from '../../disk/file-errors.ts'
 import { ALL_STATES } from '../../layout/store-keys.ts'
 import {
   BLOCK_TRAILER_BYTES,
@@ -72,8 +71,7 @@ export async function repairTables(directory: string, options: SafeLevelOptions)
     if (fs.existsSync(path.join(directory, REBUILD_FILE)))
       await rebuildRecords(directory, { migration })
   } catch (cause) {
-    if (!isFileError(cause)) throw cause
-    throw new DiskFault(`cannot repair ${directory}: ${errorMessage(cause)}`, { cause })
+    throw fileFault(`repair ${directory}`, cause)
   }
   return hasDamagedRows
 }
@@ -92,8 +90,7 @@ export async function correctLogFiles(directory: string, logger = silentLogger):
   } catch (cause) {
     // A process that still has the store open may have deleted a file. Opening reports the lock.
     if (errorCode(cause) === 'ENOENT') return
-    if (!isFileError(cause)) throw cause
-    throw new DiskFault(`cannot verify ${directory}: ${errorMessage(cause)}`, { cause })
+    throw fileFault(`verify ${directory}`, cause)
   }
 }
 

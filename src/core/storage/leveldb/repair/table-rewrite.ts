@@ -1,4 +1,4 @@
-import { equalBytes, Malformed } from '../../../../base/protocol/bytes.ts'
+import { equalBytes, Malformed, unlessMalformed } from '../../../../base/protocol/bytes.ts'
 import { groupOfStateKey } from '../../layout/store-keys.ts'
 import { keyHash } from '../formats/bloom-filter.ts'
 import {
@@ -56,15 +56,12 @@ export function withoutStoreRecords(
 
 function indexedBlocks(file: Uint8Array, tableBytes: number): DataBlock[] | undefined {
   const read: ReadFile = (start, end) => file.subarray(start, end)
-  try {
+  return unlessMalformed(() => {
     const index = new TableIndex(tableBytes, read, { checksFilter: false })
     return Array.from({ length: index.blockCount }, (_, i) =>
       dataBlock(index.uncheckedBlock(read, i), index.separator(i))
     )
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
+  })
 }
 
 function scannedBlocks(file: Uint8Array, { largest }: TableFile): DataBlock[] {
@@ -79,14 +76,11 @@ function scannedBlocks(file: Uint8Array, { largest }: TableFile): DataBlock[] {
 }
 
 function blockAt(file: Uint8Array, offset: number): DataBlock | undefined {
-  try {
+  return unlessMalformed(() => {
     const stored = leadingBlock(file.subarray(offset))
     const [lastKey] = entriesOf(stored).at(-1) ?? []
     return lastKey && dataBlock(stored, lastKey)
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
+  })
 }
 
 export function dataBlock(stored: Uint8Array, separator: Uint8Array): DataBlock {

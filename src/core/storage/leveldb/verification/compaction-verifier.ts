@@ -3,6 +3,7 @@ import path from 'node:path'
 import type { DiskFault } from '../../../../base/platform/disk.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
 import { damagedFile, isFileError } from '../../disk/file-errors.ts'
+import { fillFrom } from '../../disk/file-readers.ts'
 import {
   type ConfineDamage,
   checkTable,
@@ -203,11 +204,7 @@ function readFrom(name: string, offset: number, buffer?: Uint8Array): Uint8Array
   try {
     const size = Math.max(0, fs.fstatSync(file).size - offset)
     const bytes = buffer !== undefined && size <= buffer.length ? buffer : new Uint8Array(size)
-    let length = 0
-    for (let count = 1; count > 0 && length < size; length += count) {
-      count = fs.readSync(file, bytes, length, size - length, offset + length)
-    }
-    return bytes.subarray(0, length)
+    return fillFrom(bytes.subarray(0, size), file, offset)
   } finally {
     fs.closeSync(file)
   }

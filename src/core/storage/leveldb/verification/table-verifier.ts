@@ -1,10 +1,10 @@
 import fs from 'node:fs'
 import path from 'node:path'
 import { DiskFault, type Done } from '../../../../base/platform/disk.ts'
-import { errorCode, errorMessage } from '../../../../base/platform/errors.ts'
+import { errorCode } from '../../../../base/platform/errors.ts'
 import type { TableCheck } from '../../../../base/platform/state-store.ts'
 import { Malformed } from '../../../../base/protocol/bytes.ts'
-import { damagedFile } from '../../disk/file-errors.ts'
+import { damagedFile, toDiskFault } from '../../disk/file-errors.ts'
 import { StoreDamaged } from '../../errors.ts'
 import {
   type ConfineDamage,
@@ -44,8 +44,8 @@ export class TableVerifier {
     this.#directory = directory
     this.#linkPrefix = linkPrefix
     this.#links = links
-    const logs = writeAheadLogs(directory, logNumber).map((name) => this.#read(name))
-    checkWriteAheadLogs(logs)
+    const logs = writeAheadLogs(directory, logNumber)
+    checkWriteAheadLogs(logs.map((name) => fs.readFileSync(path.join(directory, name))))
     for (const table of tables.values()) this.#add(table)
   }
 
@@ -67,10 +67,7 @@ export class TableVerifier {
   /** Verifies one more table, and does not block the event loop while it reads the file. */
   verifyNext(done: Done): void {
     const [table] = this.#unverified
-    if (table === undefined) {
-      done(undefined)
-      return
-    }
+    if (table === undefined) return done(undefined)
     // Ignore a read error here: `#verify` then reads the file again and reports any error.
     fs.readFile(this.#linkOf(table), (_, contents: Uint8Array | undefined) => {
       const [oldest] = this.#unverified
@@ -79,14 +76,14 @@ export class TableVerifier {
   }
 
   #add(table: TableFile): void {
-    const name = fileName(table.number, 'ldb')
+    const file = pathOf(this.#directory, table)
     try {
-      fs.linkSync(path.join(this.#directory, name), this.#linkOf(table))
+      fs.linkSync(file, this.#linkOf(table))
       this.#unverified.add(table)
     } catch {
       // Verify the table now: without a hard link, a compaction could delete it before it is
       // verified.
-      checkTable(this.#read(name), table)
+      checkTable(fs.readFileSync(file), table)
     }
   }
 
@@ -97,7 +94,7 @@ export class TableVerifier {
         this.#links.removeFile(this.#linkOf(table))
         this.#unverified.delete(table)
       } catch (error) {
-        return this.#faultOf(fileName(table.number, 'ldb'), error)
+        return faultOf(pathOf(this.#directory, table), error)
       }
     }
     return undefined
@@ -105,14 +102,6 @@ export class TableVerifier {
 
   #linkOf({ number }: TableFile): string {
     return path.join(this.#directory, this.#linkPrefix + fileName(number, 'ldb'))
-  }
-
-  #read(name: string): Uint8Array {
-    return fs.readFileSync(path.join(this.#directory, name))
-  }
-
-  #faultOf(name: string, cause: unknown): DiskFault {
-    return faultOf(path.join(this.#directory, name), cause)
   }
 }
 
@@ -129,7 +118,7 @@ export function verifyAllTables(directory: string, confine: ConfineDamage): Disk
   return undefined
 }
 
-/** The same, one table at a time and without blocking for its read. Throws DiskFault. */
+/** Like `verifyAllTables`, one table at a time and without blocking. Throws DiskFault. */
 export function tableChecks(directory: string, confine: ConfineDamage): readonly TableCheck[] {
   const tables = tablesIn(directory)
   if (tables instanceof DiskFault) throw tables
@@ -179,5 +168,5 @@ function faultOf(file: string, cause: unknown): DiskFault {
   if (cause instanceof DiskFault) return cause
   if (cause instanceof Malformed) return damagedFile(file, cause)
   if (errorCode(cause) === '') throw cause
-  return new DiskFault(`cannot verify ${file}: ${errorMessage(cause)}`, { cause })
+  return toDiskFault(`verify ${file}`, cause)
 }
