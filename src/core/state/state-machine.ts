@@ -1,5 +1,6 @@
 import { assert, panic } from '../../base/platform/assert.ts'
 import { probe } from '../../base/platform/code-probe.ts'
+import { NO_BYTES } from '../../base/protocol/bytes.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import type { ClearStep } from '../../base/protocol/commands/clear.ts'
 import { type Command, decodeCommand } from '../../base/protocol/commands/command.ts'
@@ -101,7 +102,6 @@ const DONE: Result = { type: 'done' }
  * looks like an abort, so the client retries with a new `seq` and then gets the real result.
  */
 const ANSWERED_BY_IDEMPOTENCY_KEY: Result = { type: 'aborted', why: 'ended' }
-const NO_BYTES = new Uint8Array(0)
 
 /**
  * The replicated state machine of one group. It is deterministic: replicas that applied the same

@@ -22,7 +22,6 @@ import {
   type ValueOf,
   varint
 } from '../../../base/protocol/encoding/layout.ts'
-import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
 import { orElse, struct, trailing } from '../../../base/protocol/encoding/struct.ts'
 import { versioned } from '../../../base/protocol/encoding/union.ts'
 import { HEX_ID } from '../../../base/protocol/ids.ts'
@@ -31,8 +30,8 @@ import { FLUSHED_KEYS } from '../redis/databases.ts'
 import { checkPageRow } from '../redis/pages.ts'
 import { isLargeCopy } from '../rows/lost-record.ts'
 import { hashItem, type ItemHash, type MultisetHash } from '../rows/multiset-hash.ts'
-import { hasValidHash, recordHash, sealRecord } from '../rows/record-hash.ts'
-import { BACKUP_PREFIX, DATA_PREFIX } from '../rows/row-keys.ts'
+import { hasValidHash, recordHash, sealedRow } from '../rows/record-hash.ts'
+import { BACKUP_PREFIX, DATA_PREFIX, numberedKey } from '../rows/row-keys.ts'
 import type { RecordPart, Table } from '../rows/rows.ts'
 import { UNREAD_RECORDS, type UnreadRecord } from '../rows/unread-record.ts'
 import { varintLength } from '../rows/varints.ts'
@@ -149,9 +148,8 @@ export class BackupRows {
 
   /** Requires: the row does not exist. `unread` is the record that `content` leaves out. */
   add(rowKey: Uint8Array, content: Uint8Array, unread?: UnreadRecord): void {
-    const row = stateSlab.allocate(HASH_BYTES + content.length)
-    row.set(content, HASH_BYTES)
-    this.#hash.add(hashOfBackupRow(rowKey, sealRecord(rowKey, row)))
+    const row = sealedRow(rowKey, [content])
+    this.#hash.add(hashOfBackupRow(rowKey, row))
     if (unread === undefined) this.#table.set(rowKey, row)
     else unread.copyTo(rowKey, { bytes: row, at: LARGE_COPY_AT + varintLength(unread.length) })
   }
@@ -170,11 +168,8 @@ export class BackupRows {
 }
 
 /** The key under which the backup at `position` saves the row `original`. */
-export function savedKey(position: number, original: Uint8Array): Uint8Array {
-  const writer = new ByteWriter(SAVED_HEAD_BYTES + original.length).raw(BACKUP_PREFIX)
-  writer.u32(Math.floor(position / 2 ** 32)).u32(position >>> 0)
-  return stateSlab.copy(writer.raw(original).finish())
-}
+export const savedKey = (position: number, original: Uint8Array): Uint8Array =>
+  numberedKey(BACKUP_PREFIX, position, original)
 
 export const originalKey = (saved: Uint8Array): Uint8Array => saved.subarray(SAVED_HEAD_BYTES)
 

@@ -110,7 +110,7 @@ export class ClusterMapState {
   register(body: Uint8Array): Result {
     const map = this.#map
     assert(map !== undefined, 'the system group has no cluster map')
-    const node = readNode(body)
+    const node = unlessMalformed(() => decodeNodeRecord(body))
     if (node === undefined) return refused('bad_node_record: it cannot be read')
     const known = map.nodes.find((other) => other.id === node.id)
     if (known !== undefined && known.storeId !== node.storeId) {
@@ -163,11 +163,6 @@ export class ClusterMapState {
     this.put(changed)
     return DONE
   }
-}
-
-/** Returns undefined for an invalid record or an unknown version. */
-function readNode(body: Uint8Array): NodeRecord | undefined {
-  return unlessMalformed(() => decodeNodeRecord(body))
 }
 
 /** A node's state after it registers again. Registering never cancels a drain or a removal. */

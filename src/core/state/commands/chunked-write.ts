@@ -9,7 +9,7 @@ import type { HistoryDeps } from '../history/partition-history.ts'
 import { type CommandContext, type Keys, NO_LATER_REVISIONS } from '../keys/keys.ts'
 import { CHUNK } from '../redis/chunks.ts'
 import { StateDamaged } from '../rows/damage.ts'
-import { hasValidHash, recordHash, sealRecord } from '../rows/record-hash.ts'
+import { hasValidHash, recordHash, sealedRow } from '../rows/record-hash.ts'
 import { chunkKey } from '../rows/row-keys.ts'
 
 /** The write whose chunks are being applied. */
@@ -54,9 +54,8 @@ export class ChunkedWrite {
     const { table, hash, stamps } = this.#tables
     for (const [at, chunk] of chunks.entries()) {
       const rowKey = chunkKey(chunks.length - at)
-      const row = new Uint8Array(HASH_BYTES + chunk.length)
-      row.set(chunk, HASH_BYTES)
-      hash.add(recordHash(sealRecord(rowKey, row)))
+      const row = sealedRow(rowKey, [chunk])
+      hash.add(recordHash(row))
       table.set(rowKey, row)
     }
     if (chunks.length > 0)

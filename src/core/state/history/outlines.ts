@@ -1,6 +1,7 @@
 import { ByteWriter } from '../../../base/protocol/bytes.ts'
 import type { Change, HistoryBlock } from '../../../base/protocol/history/block.ts'
 import { headerLength } from '../../../base/protocol/keys/record.ts'
+import { varintLength } from '../rows/varints.ts'
 import { BLOCK_BYTES } from './blocks.ts'
 
 /** Enough for about 1,500 large values in each partition. */
@@ -49,12 +50,10 @@ function outlineOf(row: Uint8Array, changes: readonly Change[]): Uint8Array {
     for (const field of isKey ? [change.previous, change.record] : [change.before, change.after]) {
       if (!field?.length) continue
       const at = field.byteOffset - row.byteOffset
-      writer.raw(row.subarray(copiedUpTo, at - varintBytes(field.length)))
+      writer.raw(row.subarray(copiedUpTo, at - varintLength(field.length)))
       writer.bytes(field.subarray(0, isKey ? headerLength(field) : 0))
       copiedUpTo = at + field.length
     }
   }
   return new Uint8Array(writer.raw(row.subarray(copiedUpTo)).written)
 }
-
-const varintBytes = (positive: number): number => Math.ceil((32 - Math.clz32(positive)) / 7)

@@ -62,6 +62,7 @@ export interface FlushRecorder {
 }
 
 const LOW_BITS = 48n
+const noKeys = (): KeyCount => ({ keys: 0, expiring: 0, expirySum: 0n, hasExpiringFields: false })
 
 /** Tells which stored records have been flushed. It never changes, so a long read can keep it. */
 export class FlushedKeys {
@@ -209,11 +210,7 @@ export class RedisDatabases {
   }
 
   #add(section: Section, { expiresAt }: Version, sign: 1 | -1): void {
-    let count = this.#counts.get(section)
-    if (count === undefined) {
-      count = { keys: 0, expiring: 0, expirySum: 0n, hasExpiringFields: false }
-      this.#counts.set(section, count)
-    }
+    const count = this.#counts.getOrInsertComputed(section, noKeys)
     count.keys += sign
     if (count.keys === 0) this.#counts.delete(section)
     if (expiresAt === undefined) return

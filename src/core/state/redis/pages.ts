@@ -12,7 +12,7 @@ import {
 } from '../../../base/protocol/redis/pages.ts'
 import type { MultisetHash } from '../rows/multiset-hash.ts'
 import { hasValidHash, recordHash, sealedRow } from '../rows/record-hash.ts'
-import { PAGE_PREFIX, UNREFERENCED_PREFIX } from '../rows/row-keys.ts'
+import { PAGE_PREFIX, readU64, UNREFERENCED_PREFIX } from '../rows/row-keys.ts'
 import type { Table } from '../rows/rows.ts'
 import { differenceOf } from './page-difference.ts'
 
@@ -145,10 +145,8 @@ export const ownerRowOf = (pageRow: Uint8Array): Uint8Array => pageRow.subarray(
 
 export const pageSetOfRow = (rowKey: Uint8Array): PageSet => hex(rowKey.subarray(1, SET_KEY_BYTES))
 
-export function pageOfRow(rowKey: Uint8Array): number {
-  const reader = new ByteReader(rowKey.subarray(SET_KEY_BYTES))
-  return reader.u32() * 2 ** 32 + reader.u32()
-}
+export const pageOfRow = (rowKey: Uint8Array): number =>
+  readU64(new ByteReader(rowKey.subarray(SET_KEY_BYTES)))
 
 /** Checks a row under PAGE_PREFIX or UNREFERENCED_PREFIX. Throws Malformed. */
 export function checkPageRow(rowKey: Uint8Array, row: Uint8Array): void {

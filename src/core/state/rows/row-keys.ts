@@ -1,4 +1,4 @@
-import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, Malformed, NO_BYTES } from '../../../base/protocol/bytes.ts'
 import type { LockName } from '../../../base/protocol/commands/lock.ts'
 import type { TransactionId } from '../../../base/protocol/commit/transaction.ts'
 import { stateSlab, transientSlab } from '../../../base/protocol/encoding/slab.ts'
@@ -69,15 +69,11 @@ export const HISTORY_PREFIX: Uint8Array = Uint8Array.of(0xfe)
 export const EXPIRY_PREFIX: Uint8Array = Uint8Array.of(0x65)
 /** All expiry rows, ordered by expiry time. */
 export const EXPIRY_SPAN = { gte: EXPIRY_PREFIX, lt: Uint8Array.of(0x66) } as const
-const EXPIRY_HEAD_BYTES = 9
 
 export const isMetaKey = (key: Uint8Array): boolean => key.length === 1 && key[0] === META_KEY[0]
 
-export function expiryKey(expiresAt: number, key: Uint8Array): Uint8Array {
-  const writer = new ByteWriter(EXPIRY_HEAD_BYTES + key.length).raw(EXPIRY_PREFIX)
-  writer.u32(Math.floor(expiresAt / 2 ** 32)).u32(expiresAt >>> 0)
-  return stateSlab.copy(writer.raw(key).finish())
-}
+export const expiryKey = (expiresAt: number, key: Uint8Array): Uint8Array =>
+  numberedKey(EXPIRY_PREFIX, expiresAt, key)
 
 /** The returned key is a view into `row`. Throws Malformed. */
 export function readExpiryKey(row: Uint8Array): {
@@ -86,7 +82,7 @@ export function readExpiryKey(row: Uint8Array): {
 } {
   const reader = new ByteReader(row)
   reader.u8()
-  const expiresAt = reader.u32() * 2 ** 32 + reader.u32()
+  const expiresAt = readU64(reader)
   const key = reader.raw(reader.remaining)
   if (!Number.isSafeInteger(expiresAt) || key.length === 0 || key.length > KEY_BYTES_MAX) {
     throw new Malformed('an expiry row has an invalid time or key')
@@ -133,7 +129,7 @@ export function transactionKey(
   const writer = new ByteWriter(2 + TRANSACTION_NAME_BYTES + 4)
   writer.raw(TRANSACTION_PREFIX).u8(kind)
   writeSession(writer, session)
-  writer.u32(Math.floor(seq / 2 ** 32)).u32(seq >>> 0)
+  writeU64(writer, seq)
   if (index !== undefined) writer.u32(index)
   return stateSlab.copy(writer.finish())
 }
@@ -147,7 +143,7 @@ export function readTransactionKey(key: Uint8Array): TransactionId & {
   reader.u8()
   const kind = reader.u8()
   const session = readSession(reader)
-  const seq = reader.u32() * 2 ** 32 + reader.u32()
+  const seq = readU64(reader)
   const index = kind === TRANSACTION_ROW.key ? reader.u32() : 0
   reader.end()
   const kinds: readonly number[] = Object.values(TRANSACTION_ROW)
@@ -191,18 +187,21 @@ export const isHistoryKey = (key: Uint8Array): boolean => key[0] === HISTORY_PRE
 export const isBlockKey = (key: Uint8Array, offset = 0): boolean =>
   key[offset] === HISTORY_PREFIX[0] && key.length > offset + 1
 
-function numberedKey(prefix: Uint8Array, number: number): Uint8Array {
-  const high = Math.floor(number / 2 ** 32)
-  const writer = new ByteWriter(9).raw(prefix)
-  writer.u32(high).u32(number >>> 0)
-  return stateSlab.copy(writer.finish())
+export function numberedKey(prefix: Uint8Array, number: number, rest = NO_BYTES): Uint8Array {
+  const writer = new ByteWriter(9 + rest.length).raw(prefix)
+  return stateSlab.copy(writeU64(writer, number).raw(rest).finish())
 }
+
+const writeU64 = (writer: ByteWriter, number: number): ByteWriter =>
+  writer.u32(Math.floor(number / 2 ** 32)).u32(number >>> 0)
+
+export const readU64 = (reader: ByteReader): number => reader.u32() * 2 ** 32 + reader.u32()
 
 /** The number in the row key of a queue slot or a block. Throws Malformed. */
 export function numberInKey(key: Uint8Array): number {
   const reader = new ByteReader(key)
   reader.u8()
-  const number = reader.u32() * 2 ** 32 + reader.u32()
+  const number = readU64(reader)
   reader.end()
   return number
 }

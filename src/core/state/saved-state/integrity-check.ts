@@ -105,12 +105,12 @@ export class IntegrityCheck {
     this.#keyCount++
   }
 
-  /** The same for a page. */
+  /** Like `countKey`, for a page. */
   countPage(row: Uint8Array): void {
     this.#data.add(recordHash(row))
   }
 
-  /** The same for a row that a backup has saved. */
+  /** Like `countKey`, for a row that a backup has saved. */
   countSavedRow(key: Uint8Array, row: Uint8Array): void {
     this.#data.add(hashOfBackupRow(key, row))
   }
@@ -147,29 +147,23 @@ export class IntegrityCheck {
         if (key.length > 1) throw new Malformed('unknown row type')
         decodeClusterMap(value)
         this.#hasClusterMap = true
-        this.#data.add(hashItem(key, value, 0))
-        return
+        break
       case IDEMPOTENCY_PREFIX[0]:
       case IDEMPOTENCY_QUEUE_KEY[0]:
         this.#idempotencyKeys.add(key, value)
-        this.#data.add(hashItem(key, value, 0))
-        return
+        break
       case TRANSACTION_PREFIX[0]:
         this.#transactions.push([key.slice(), value.slice()])
-        this.#data.add(hashItem(key, value, 0))
-        return
+        break
       case LOCK_PREFIX[0]:
         decodeLock(key, value)
-        this.#data.add(hashItem(key, value, 0))
-        return
+        break
       case LEASE_PREFIX[0]:
         checkLeaseRow(key, value)
-        this.#data.add(hashItem(key, value, 0))
-        return
+        break
       case EXPIRY_PREFIX[0]:
         checkExpiryRow(key, value)
-        this.#data.add(hashItem(key, value, 0))
-        return
+        break
       case META_KEY[0]:
         if (key.length > 1) throw new Malformed('unknown row type')
         this.#meta = decodeMeta(value)
@@ -177,6 +171,7 @@ export class IntegrityCheck {
       default:
         throw new Malformed(`unknown row type ${key[0]}`)
     }
+    this.#data.add(hashItem(key, value, 0))
   }
 
   /** Throws Malformed unless the rows are complete and consistent. */

@@ -574,19 +574,8 @@ export function decodeSession(key: Uint8Array, value: Uint8Array): Session {
   }
   reader.end()
   if (results.size !== count) throw new Malformed('a session has two results for one command')
-  const id = hex(key.subarray(1))
-  return {
-    id,
-    minKnownApplied,
-    ackedUpTo,
-    lastUsed,
-    closedRank,
-    results,
-    keys,
-    recordHash: hashItem(key, value, 0),
-    pins: 0,
-    principal: undefined
-  }
+  const session = newSession(hex(key.subarray(1)), minKnownApplied, lastUsed)
+  return { ...session, ackedUpTo, closedRank, results, keys, recordHash: hashItem(key, value, 0) }
 }
 
 /** Decodes the rows under SESSION_PREFIX, least recently used first. Throws Malformed. */

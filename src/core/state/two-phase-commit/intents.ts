@@ -1,6 +1,6 @@
 import { assert } from '../../../base/platform/assert.ts'
 import { TransientMap } from '../../../base/platform/transient-map.ts'
-import { ByteReader, ByteWriter, compareBytes, Malformed } from '../../../base/protocol/bytes.ts'
+import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import type { LockName } from '../../../base/protocol/commands/lock.ts'
 import { VOTE, type Vote } from '../../../base/protocol/commands/result.ts'
 import {
@@ -223,9 +223,7 @@ export class PreparedParts {
     const held = new Map<string, HeldKey>()
     for (const part of this.#parts.values()) {
       for (const { type, key } of part.holds) {
-        if (type === 'lock') continue
-        if (compareBytes(key, span.start) < 0) continue
-        if (span.end !== undefined && compareBytes(key, span.end) >= 0) continue
+        if (type === 'lock' || !isWithin(key, span)) continue
         const since = (this.holderOf(key) ?? part).expiryTime
         held.set(keyText(key), { key, since, intent: this.intentOn(key) })
       }

@@ -1,5 +1,4 @@
 import { probe } from '../../../base/platform/code-probe.ts'
-import { ByteReader, ByteWriter, Malformed } from '../../../base/protocol/bytes.ts'
 import {
   DIGEST_BYTES,
   type IdempotentTransaction
@@ -7,9 +6,18 @@ import {
 import type { Result, Vote } from '../../../base/protocol/commands/result.ts'
 import { roundOf } from '../../../base/protocol/commit/round.ts'
 import type { TransactionId } from '../../../base/protocol/commit/transaction.ts'
-import { list, type ValueOf, varint } from '../../../base/protocol/encoding/layout.ts'
+import {
+  bytes,
+  choice,
+  copied,
+  list,
+  raw,
+  type ValueOf,
+  varint
+} from '../../../base/protocol/encoding/layout.ts'
 import { stateSlab } from '../../../base/protocol/encoding/slab.ts'
-import { struct } from '../../../base/protocol/encoding/struct.ts'
+import { struct, trailing } from '../../../base/protocol/encoding/struct.ts'
+import { versioned } from '../../../base/protocol/encoding/union.ts'
 import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import {
@@ -64,6 +72,30 @@ const VERSION = 1
 const IDEMPOTENT_VERSION = 2
 /** This bit of the version byte needs cluster version 4. */
 const HAS_STAMP = 0x80
+
+const HEAD = {
+  term: varint,
+  time: varint,
+  state: choice(STATES, 'the transaction record has an invalid state'),
+  others: list(TRANSACTION_GROUPS_MAX, varint)
+}
+const IDEMPOTENCY_KEY = copied(bytes(IDEMPOTENCY_KEY_BYTES_MAX))
+const IDEMPOTENT = {
+  idempotent: struct({ key: IDEMPOTENCY_KEY, digest: copied(raw(DIGEST_BYTES)) })
+}
+const ROUND = { chains: trailing(CHAINS) }
+
+/** The id of the transaction is in the row key. */
+const RECORD = versioned<Omit<TransactionRecord, 'id'>>(
+  {
+    [VERSION]: struct(HEAD, ROUND),
+    [VERSION | HAS_STAMP]: struct(HEAD, { stamp: varint }, ROUND),
+    [IDEMPOTENT_VERSION]: struct(HEAD, IDEMPOTENT, ROUND),
+    [IDEMPOTENT_VERSION | HAS_STAMP]: struct(HEAD, IDEMPOTENT, { stamp: varint }, ROUND)
+  },
+  ({ idempotent, stamp }) => (idempotent ? IDEMPOTENT_VERSION : VERSION) | (stamp ? HAS_STAMP : 0),
+  () => 'unknown version of a transaction record'
+)
 
 export class TransactionRecords {
   readonly #records = new TransactionMap<TransactionRecord>(({ id }) => id)
@@ -183,54 +215,10 @@ export class IdempotentTransactions {
 }
 
 function rowOf(record: TransactionRecord): Row {
-  return [transactionKey(TRANSACTION_ROW.record, record.id), encodeTransactionRecord(record)]
-}
-
-/**
- * Layout: version u8 · term, time varints · state u8 · count, groups varints. With an idempotency
- * key, the key with its length and the digest follow, and then any stamp and chains.
- */
-function encodeTransactionRecord(record: TransactionRecord): Uint8Array {
-  const { term, time, state, others, idempotent, stamp } = record
-  const writer = new ByteWriter(40 + others.length * 4 + (idempotent === undefined ? 0 : 168))
-  writer
-    .u8((idempotent === undefined ? VERSION : IDEMPOTENT_VERSION) | (stamp ? HAS_STAMP : 0))
-    .varint(term)
-    .varint(time)
-  writer.u8(STATES.indexOf(state)).varint(others.length)
-  for (const group of others) writer.varint(group)
-  if (idempotent !== undefined) writer.bytes(idempotent.key).raw(idempotent.digest)
-  if (stamp) writer.varint(stamp)
-  if (record.chains) CHAINS.write(writer, record.chains)
-  return stateSlab.copy(writer.finish())
+  return [transactionKey(TRANSACTION_ROW.record, record.id), stateSlab.copy(RECORD.encode(record))]
 }
 
 export function decodeTransactionRecord(key: Uint8Array, value: Uint8Array): TransactionRecord {
   const { session, seq } = readTransactionKey(key)
-  const reader = new ByteReader(value)
-  const first = reader.u8()
-  const version = first & ~HAS_STAMP
-  if (version !== VERSION && version !== IDEMPOTENT_VERSION) {
-    throw new Malformed('unknown version of a transaction record')
-  }
-  const term = reader.varint()
-  const time = reader.varint()
-  const state = STATES[reader.u8()]
-  const count = reader.varint()
-  if (state === undefined || count > TRANSACTION_GROUPS_MAX) {
-    throw new Malformed('the transaction record has an invalid state or too many participants')
-  }
-  const others: GroupId[] = []
-  for (let i = 0; i < count; i++) others.push(reader.varint())
-  const idempotent = version === IDEMPOTENT_VERSION ? { idempotent: readIdempotencyId(reader) } : {}
-  const stamp = first & HAS_STAMP ? { stamp: reader.varint() } : {}
-  const chains = reader.remaining > 0 ? { chains: CHAINS.read(reader) } : {}
-  reader.end()
-  const id = { session, seq }
-  return { id, term, time, state, others, ...idempotent, ...stamp, ...chains }
-}
-
-function readIdempotencyId(reader: ByteReader): IdempotencyId {
-  const key = reader.bytes(IDEMPOTENCY_KEY_BYTES_MAX).slice()
-  return { key, digest: reader.raw(DIGEST_BYTES).slice() }
+  return { id: { session, seq }, ...RECORD.decode(value) }
 }
