@@ -355,11 +355,15 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   return a.length - b.length
 }
 
+export function totalBytes(parts: readonly Uint8Array[]): number {
+  let bytes = 0
+  for (const { length } of parts) bytes += length
+  return bytes
+}
+
 export function concatBytes(parts: readonly Uint8Array[]): Uint8Array {
   if (parts.length === 1) return parts[0] as Uint8Array
-  let length = 0
-  for (const part of parts) length += part.length
-  const out = new Uint8Array(length)
+  const out = new Uint8Array(totalBytes(parts))
   let offset = 0
   for (const part of parts) {
     out.set(part, offset)

@@ -28,13 +28,8 @@ export class TrafficStats {
   readonly #byPeer = new Map<PeerId, Traffic>()
 
   countersFor(peer: PeerId, role: Link['role']): Traffic {
-    const name = this.#nameOf(peer, role)
-    let traffic = this.#byPeer.get(name)
-    if (traffic === undefined) {
-      traffic = { framesIn: 0, framesOut: 0, bytesIn: 0, bytesOut: 0, framesDropped: 0 }
-      this.#byPeer.set(name, traffic)
-    }
-    return traffic
+    const none = { framesIn: 0, framesOut: 0, bytesIn: 0, bytesOut: 0, framesDropped: 0 }
+    return this.#byPeer.getOrInsert(this.#nameOf(peer, role), none)
   }
 
   snapshot(openLinks: Iterable<OpenLink>): PeerTraffic[] {

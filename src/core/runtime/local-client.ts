@@ -1,4 +1,5 @@
 import type { Timers } from '../../base/platform/clock.ts'
+import { totalBytes } from '../../base/protocol/bytes.ts'
 import type { ClusterView } from '../../base/protocol/cluster/view.ts'
 import { decodeFrame, FRAME } from '../../base/protocol/links/frame.ts'
 import type { Reply, Request } from '../../base/protocol/links/request.ts'
@@ -66,11 +67,7 @@ export function forward(
   return mayForward(transport, peer, parts) && transport.send(peer, parts)
 }
 
-function isSmall(parts: readonly Uint8Array[]): boolean {
-  let length = 0
-  for (const part of parts) length += part.length
-  return length < LARGE_BYTES
-}
+const isSmall = (parts: readonly Uint8Array[]): boolean => totalBytes(parts) < LARGE_BYTES
 
 /**
  * The transport of the client that runs inside a node. Requests for this node are passed to its

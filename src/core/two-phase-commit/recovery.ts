@@ -183,11 +183,7 @@ function findUnresolved(groups: SurvivingGroups): readonly UnresolvedTransaction
     anchor
   }: Omit<AnchoredTransaction, 'knownApplied'>): UnresolvedTransaction => {
     const id = { session, seq }
-    const known = all.get(transactionName(id))
-    if (known !== undefined) return known
-    const transaction = { id, anchor, record: undefined, parts: new Map() }
-    all.set(transactionName(id), transaction)
-    return transaction
+    return all.getOrInsert(transactionName(id), { id, anchor, record: undefined, parts: new Map() })
   }
   for (const [group, { transactions }] of groups) {
     for (const record of transactions.records())

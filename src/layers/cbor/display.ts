@@ -1,4 +1,4 @@
-import { builtinTypeOf, Malformed } from '../../base/protocol/bytes.ts'
+import { builtinTypeOf, unlessMalformed } from '../../base/protocol/bytes.ts'
 import { decodeCbor } from './decode.ts'
 import { isSelfDescribed } from './tags.ts'
 
@@ -13,14 +13,11 @@ const DECIMAL_MAX = 2n ** 4_096n
  */
 export function displayCbor(bytes: Uint8Array, layout: 'line' | 'indented'): string | undefined {
   if (!isSelfDescribed(bytes)) return undefined
-  try {
+  return unlessMalformed(() => {
     const printer = new Printer()
     printer.print(decodeCbor(bytes), layout === 'line' ? INDENTED_DEPTH_MAX : 0)
     return printer.parts.join('')
-  } catch (error) {
-    if (error instanceof Malformed) return undefined
-    throw error
-  }
+  })
 }
 
 class Printer {

@@ -1,4 +1,5 @@
 import type { StateWrite } from '../../base/platform/state-store.ts'
+import { varintLength } from '../../core/state/rows/varints.ts'
 
 /*
  * A model of how LevelDB 1.20 recovers a damaged write-ahead log without `paranoid_checks`, which
@@ -97,8 +98,4 @@ function isHit(damage: WalDamage, from: number, to: number): boolean {
   }
 }
 
-function textBytes(length: number): number {
-  let bytes = 1 + length
-  for (let rest = length; rest >= 0x80; rest = Math.floor(rest / 0x80)) bytes++
-  return bytes
-}
+const textBytes = (length: number): number => varintLength(length) + length

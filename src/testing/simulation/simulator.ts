@@ -132,13 +132,7 @@ export class Simulator {
   }
 
   runUntil(until: number): void {
-    while (this.#queue.length > 0) {
-      const event = this.#queue.peek()
-      if (event === undefined || event.at > until) break
-      this.#queue.pop()
-      this.#fire(event)
-    }
-    this.#now = Math.max(this.#now, until)
+    this.runWhile(until, () => false)
   }
 
   /** Runs events until `done()` holds or time `until` is reached; returns whether it holds. */

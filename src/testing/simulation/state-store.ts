@@ -12,6 +12,7 @@ import {
   type StoreSpace,
   type StoreVerification
 } from '../../base/platform/state-store.ts'
+import { flipBit } from '../../core/storage/disk/flipped-bit.ts'
 import { DamagedBlocks } from './damaged-blocks.ts'
 import { outOfSpace } from './disk.ts'
 import { batchBytes, survivingBatches, type WalDamage, walBytes } from './leveldb-wal.ts'
@@ -438,8 +439,9 @@ function page(
   // Each code unit is one byte, so `sort` gives byte order.
   content.order ??= [...content.values.keys()].sort()
   const entries: Entry[] = []
-  const first = lowerBound(content.order, textOf(gte))
-  const end = lowerBound(content.order, textOf(lt))
+  const [from, to] = [textOf(gte), textOf(lt)]
+  const first = indexOfFirst(content.order, (text) => text >= from)
+  const end = indexOfFirst(content.order, (text) => text >= to)
   let bytes = 0
   for (let n = 0; n < end - first; n++) {
     const text = content.order[reverse ? end - 1 - n : first + n] as string
@@ -451,19 +453,13 @@ function page(
   return entries
 }
 
-function lowerBound(order: readonly string[], text: string): number {
-  return indexOfFirst(order, (other) => other >= text)
-}
-
 const unreadable = (): DiskFault =>
   new DiskFault('cannot read the state store: simulated fault', { isDamage: true })
 const sizesOf = (log: readonly WalBatch[]): number[] => log.map(({ bytes }) => bytes)
 const keyTextOf = ({ key }: StateWrite): string => textOf(key)
 
-function flip(bytes: Uint8Array, random: Random): void {
-  const bit = random.below(bytes.length * 8)
-  bytes[bit >> 3] = (bytes[bit >> 3] as number) ^ (1 << (bit & 7))
-}
+const flip = (bytes: Uint8Array, random: Random): void =>
+  flipBit(bytes, random.below(bytes.length * 8))
 
 const textOf = (key: Uint8Array): string => Buffer.prototype.latin1Slice.call(key, 0, key.length)
 

@@ -1,3 +1,4 @@
+import { totalBytes } from '../bytes.ts'
 import {
   boolean,
   checked,
@@ -13,7 +14,7 @@ import { struct } from '../encoding/struct.ts'
 import { KEY } from '../keys/operation.ts'
 import { groupsIn, PARTITION_SET } from '../keys/partition-set.ts'
 import { TRANSACTION_GROUPS_MAX, TRANSACTION_OPERATIONS_MAX } from '../limits.ts'
-import { ENCODED_READ, MANY_KEY_BYTES_MAX, totalBytes } from '../reads/get-many.ts'
+import { ENCODED_READ, MANY_KEY_BYTES_MAX } from '../reads/get-many.ts'
 import { SCAN_PAGE, SCAN_REQUEST } from '../reads/scan.ts'
 import { BATCH_PAGES_MAX } from '../reads/scan-batch.ts'
 import { isStampedRange, WORK_CHECK } from './transaction.ts'

@@ -1,5 +1,5 @@
 import { panic } from '../../platform/assert.ts'
-import { Malformed, putU32 } from '../bytes.ts'
+import { Malformed, putU32, u32At } from '../bytes.ts'
 import { asArray, asInteger, packAfter, unpack } from '../encoding/msgpack.ts'
 import { FRAME_BODY_BYTES_MAX, FRAME_BYTES_MAX, FRAME_HEAD_BYTES_MAX } from '../limits.ts'
 
@@ -92,7 +92,7 @@ export function decodeFrame(frame: Uint8Array): Frame {
   if (frame.length > FRAME_BYTES_MAX)
     throw new Malformed(`the frame has ${frame.length} bytes; the maximum is ${FRAME_BYTES_MAX}`)
   if (frame.length < 4) throw new Malformed('frame ends early')
-  const headLength = headLengthOf(frame)
+  const headLength = u32At(frame, 0) >>> 0
   if (headLength > frame.length - 4) throw new Malformed('frame ends early')
   const body = frame.subarray(4 + headLength)
   if (body.length > FRAME_BODY_BYTES_MAX)
@@ -102,9 +102,4 @@ export function decodeFrame(frame: Uint8Array): Frame {
   const packed = unpack(frame.subarray(4, 4 + headLength), FRAME_HEAD_BYTES_MAX)
   const head = asArray(packed, HEAD_ELEMENTS_MAX, 1)
   return { kind: asInteger(head[0], 1, KIND_MAX), head, body }
-}
-
-function headLengthOf(frame: Uint8Array): number {
-  const high = ((frame[0] as number) << 8) | (frame[1] as number)
-  return high * 0x1_0000 + (((frame[2] as number) << 8) | (frame[3] as number))
 }

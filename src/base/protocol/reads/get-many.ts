@@ -1,3 +1,4 @@
+import { totalBytes } from '../bytes.ts'
 import { bytes, checked, layout, list } from '../encoding/layout.ts'
 import type { GroupId } from '../ids.ts'
 import { KEY_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../limits.ts'
@@ -12,9 +13,6 @@ export interface EncodedRead {
   /** See encodeRead. */
   readonly read: Uint8Array
 }
-
-export const totalBytes = (parts: readonly Uint8Array[]): number =>
-  parts.reduce((sum, { length }) => sum + length, 0)
 
 export const KEYS = checked(list(TRANSACTION_OPERATIONS_MAX, bytes(KEY_BYTES_MAX)), (keys) => {
   if (keys.length === 0 || keys.some(({ length }) => length === 0))

@@ -1,4 +1,5 @@
 import { type Coroutine, spawn, suspend } from '../../../base/platform/coroutine.ts'
+import { totalBytes } from '../../../base/protocol/bytes.ts'
 import {
   LOG_SCANS_MAX,
   type LogRead,
@@ -9,7 +10,7 @@ import type { Stamp } from '../../../base/protocol/history/stamp.ts'
 import type { GroupId, LogId } from '../../../base/protocol/ids.ts'
 import type { PartitionSet } from '../../../base/protocol/keys/partition-set.ts'
 import { TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
-import { MANY_KEY_BYTES_MAX, totalBytes } from '../../../base/protocol/reads/get-many.ts'
+import { MANY_KEY_BYTES_MAX } from '../../../base/protocol/reads/get-many.ts'
 import type { CallOf, CallOutcome, CallResults } from '../../routing/calls/types.ts'
 import type { BaseContext } from '../base-context.ts'
 

@@ -106,11 +106,10 @@ export class LinkMonitor implements LinkTimes {
   }
 
   #of(node: NodeId): Measurements {
-    let measured = this.#nodes.get(node)
-    if (measured === undefined) {
-      measured = { roundTripsMs: [], receivingAt: NEVER, statusesAt: [NEVER, NEVER] }
-      this.#nodes.set(node, measured)
-    }
-    return measured
+    return this.#nodes.getOrInsertComputed(node, () => ({
+      roundTripsMs: [],
+      receivingAt: NEVER,
+      statusesAt: [NEVER, NEVER]
+    }))
   }
 }

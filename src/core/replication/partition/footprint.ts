@@ -34,15 +34,9 @@ export class Footprint {
   }
 
   #isWrittenBy({ written }: Footprint): boolean {
-    if (intersect(written, this.read) || intersect(written, this.written)) return true
+    if (!written.isDisjointFrom(this.read) || !written.isDisjointFrom(this.written)) return true
     return this.spans.length > 0 && [...written].some((key) => this.#isInSpan(key))
   }
-}
-
-function intersect(a: ReadonlySet<string>, b: ReadonlySet<string>): boolean {
-  const [fewer, more] = a.size < b.size ? [a, b] : [b, a]
-  for (const key of fewer) if (more.has(key)) return true
-  return false
 }
 
 export function footprintOf(works: readonly Work[]): Footprint {

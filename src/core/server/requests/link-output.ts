@@ -6,6 +6,7 @@ import {
   type OutputBudget,
   type Reservation
 } from '../../../base/platform/output-budget.ts'
+import { totalBytes } from '../../../base/protocol/bytes.ts'
 import type { Reply, Request } from '../../../base/protocol/links/request.ts'
 import {
   type Channel,
@@ -164,7 +165,8 @@ export class LinkOutput {
   sendBulk(peer: PeerId, parts: readonly Uint8Array[]): boolean {
     const link = this.#links.get(peer)
     if (link?.role !== 'node') return false
-    link.large.push({ parts, reservation: this.#deps.budget.reserve(link.account, sizeOf(parts)) })
+    const reservation = this.#deps.budget.reserve(link.account, totalBytes(parts))
+    link.large.push({ parts, reservation })
     this.#flush(link)
     return true
   }
@@ -258,7 +260,7 @@ export class LinkOutput {
   }
 
   #write(link: LinkState, parts: readonly Uint8Array[], onCopied?: () => void): void {
-    const bytes = sizeOf(parts)
+    const bytes = totalBytes(parts)
     // The result is false only if the link has ended, which tells the peer to retry.
     if (this.#deps.transport.send(link.peer, parts, link.channel, onCopied))
       link.writtenBytes += bytes
@@ -281,9 +283,3 @@ function lateAnswer({ request }: Exchange): ReplyContent {
 }
 
 const costOf = ({ request }: Exchange): number => REQUEST_BYTES + request.body.length
-
-function sizeOf(parts: readonly Uint8Array[]): number {
-  let bytes = 0
-  for (const { length } of parts) bytes += length
-  return bytes
-}

@@ -79,12 +79,10 @@ function formatEvent(item: WatchItem, format: EventFormat): EventPart {
   if (item.type !== 'change') return [`event: ${item.type}\nid: ${cursor}\n`, 'data: {}\n\n']
   const { change } = item
   const encoded = encodedChanges[format.encoding ?? 'text']
-  let data = encoded.get(change)
-  if (data === undefined) {
+  const data = encoded.getOrInsertComputed(change, () => {
     const text = `data: ${JSON.stringify(fieldsOf(change, format))}\n\n`
-    data = dataOf(text, () => encoded.delete(change))
-    encoded.set(change, data)
-  }
+    return dataOf(text, () => encoded.delete(change))
+  })
   return [`event: ${typeOfChange(change)}\nid: ${cursor}\n`, data]
 }
 
