@@ -36,7 +36,14 @@ const INNER_FORMULA = /(?:^ |[;|\t\r\n])[ "]*[=+\-@＝＋－＠]|^[＝＋－＠]
 /** The same for the space as a delimiter. A word such as `-` or `+49` is no formula. */
 const FORMULA_WORD = / (?![=+\-@][\d.,]* )"*[=+\-@＝＋－＠]/
 
+/** The signs at which one of those formulas may begin. */
+const INNER_SIGNS = /(?<=[ ";|\t\r\n])[=+\-@]|(?<=^|[ ";|\t\r\n])[＝＋－＠]/g
+
 const hasFormula = (text = ''): boolean => INNER_FORMULA.test(text) || FORMULA_WORD.test(text)
+
+/** Disarms the formulas within `text`, for a cell that has no base64 column to fall back on. */
+export const withoutFormulas = (text: string): string =>
+  hasFormula(text) ? text.replace(INNER_SIGNS, "'$&") : text
 
 const CSV_PROBLEMS: Readonly<Record<string, string>> = {
   CSV_QUOTE_NOT_CLOSED: OPEN_QUOTE,
@@ -60,15 +67,20 @@ function writeRow(fields: Fields): string {
     ...encodedIfFormula(fields, 'key'),
     ...encodedIfFormula(fields, 'value')
   }
-  const cells = EXPORTED_FIELDS.map((name) => {
-    const text = safe[name] ?? ''
-    // Not so a key: with another delimiter, the rest of the row would continue its number.
-    const cell =
-      name === 'value' && NEGATIVE_NUMBER.test(text) ? text : text.replace(FORMULA, "'$&")
-    return /[",;\t\r\n]|^\s|\s$/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell
+  return csvLine(EXPORTED_FIELDS.map((name) => safe[name] ?? ''))
+}
+
+export function csvLine(texts: readonly string[]): string {
+  const cells = texts.map((text, i) => {
+    // Not so the first cell: with another delimiter, the rest of the row would continue its number.
+    const cell = i > 0 && NEGATIVE_NUMBER.test(text) ? text : text.replace(FORMULA, "'$&")
+    return /[",;|\t\r\n]|^\s|\s$/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell
   })
   return `${cells.join()}\n`
 }
+
+const unescaped = (cell: string): string =>
+  cell.startsWith("'") && FORMULA.test(cell) ? cell.slice(1) : cell
 
 /** An apostrophe within the text would not do: an import could not tell it from the user's own. */
 function encodedIfFormula(fields: Fields, name: 'key' | 'value'): Fields {
@@ -90,7 +102,7 @@ function findHeader({ start, keyField }: Input): Header | undefined {
     )
     const cellsOf = (text: string) => text.replaceAll('"', '').split(delimiter).filter(Boolean)
     const names = cellsOf(line)
-    if (!names.some((name) => isKeyField(name, keyField))) continue
+    if (!names.some((name) => isKeyField(unescaped(name), keyField))) continue
     const isTitle = (text: string) => text.startsWith('#') || cellsOf(text).length < names.length
     if (!lines.slice(0, i).every(isTitle)) break
     // If the header has a space after each delimiter, such spaces are not part of the values.
@@ -117,7 +129,7 @@ async function* readBelow(header: Header, { chunks, keyField }: Input): AsyncIte
   const toLine = ({ record: cells, raw }: { record: string[]; raw: string }): Line | null => {
     const number = nextLine
     nextLine += cells.join().split(LINE_END).length
-    if (number === header.line) names = cells
+    if (number === header.line) names = cells.map(unescaped)
     if (number <= header.line || isEmptyRow(cells)) return null
     if (cells.some((cell) => hasOpenQuote(cell, raw))) return invalidLine(number, OPEN_QUOTE)
     // Without --key, a row may omit optional fields, unless the file ends within it.
@@ -163,7 +175,7 @@ function parseRow(header: readonly string[], cells: readonly string[]): Row {
     if (name === '' && cell === '') continue
     if (name === '') refuse(`column ${i + 1} has no name; quote values that contain the delimiter`)
     if (row.has(name)) refuse(`two columns have the name ${quote(name)}`)
-    row.set(name, cell.startsWith("'") && FORMULA.test(cell) ? cell.slice(1) : cell)
+    row.set(name, unescaped(cell))
   }
   return Object.fromEntries(row)
 }

@@ -27,6 +27,7 @@ import {
   InvalidRecord,
   type KeyRecord,
   quote,
+  ROW_ADVICE,
   type Row,
   recordOf
 } from './record.ts'
@@ -183,9 +184,7 @@ class RecordReader {
   /** What the import leaves out. Call after `check`. */
   omissions(): readonly string[] {
     const fields = [...this.#ignoredFields].map(
-      (name) =>
-        `the field ${quote(name)} is left out; to store whole rows, name the key field with ` +
-        '--key FIELD'
+      (name) => `the field ${quote(name)} is left out; ${ROW_ADVICE}`
     )
     if (this.replaced === 0) return fields
     const keys = [...this.#repeatedKeys].map(quote).join(', ')

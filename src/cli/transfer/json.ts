@@ -1,10 +1,25 @@
 import { errorMessage, isError } from '../../base/platform/errors.ts'
-import { LEVELS_MAX } from '../../base/protocol/encoding/json-syntax.ts'
+import { findJsonError, LEVELS_MAX } from '../../base/protocol/encoding/json-syntax.ts'
 import { type Format, type Input, invalidLine, LINE_LENGTH_MAX, type Line } from './format.ts'
-import { type Fields, quote, type Row, refuse } from './record.ts'
+import {
+  type Fields,
+  fieldNamed,
+  InvalidRecord,
+  OBJECT_ADVICE,
+  quote,
+  type Row,
+  refuse
+} from './record.ts'
 
 /** Writes one object per line. Also reads indented objects, and an array of objects. */
-export const JSON_LINES: Format = { header: '', write: writeLine, read: readObjects }
+export const JSON_LINES: Format = {
+  header: '',
+  write: writeLine,
+  read: ({ chunks }) => split(chunks, new Splitter('array'))
+}
+
+/** Reads one object of keys and values, a member at a time. */
+export const readMembers: Format['read'] = ({ chunks }) => split(chunks, new Splitter('object'))
 
 /** Matches any JSON value but a string. Most text is no JSON, and a syntax error is slow. */
 export const MAY_BE_JSON = /^\s*([[{]|(-?\d+(\.\d+)?([eE][+-]?\d+)?|true|false|null)\s*$)/
@@ -61,8 +76,25 @@ export function isEmbedded(text: string): boolean {
   }
 }
 
-async function* readObjects({ chunks }: Input): AsyncIterable<Line> {
-  const splitter = new ObjectSplitter()
+/**
+ * Whether the input is one object that cannot be meant as rows: it has no field of a row, and no
+ * array of objects, as the response of an API has.
+ */
+export async function isPlainObject(input: Input): Promise<boolean> {
+  try {
+    for await (const line of readMembers(input)) {
+      const { key, value } = line.parse()
+      if (/^(key|value)/.test(fieldNamed(String(key)) ?? '')) return false
+      if (Array.isArray(value) && value[0]?.constructor === Object) return false
+    }
+    return true
+  } catch (error) {
+    if (error instanceof InvalidRecord) return false
+    throw error
+  }
+}
+
+async function* split(chunks: Input['chunks'], splitter: Splitter): AsyncIterable<Line> {
   for await (const chunk of chunks) {
     yield* splitter.push(chunk)
     if (splitter.pendingLength > LINE_LENGTH_MAX) break
@@ -71,19 +103,25 @@ async function* readObjects({ chunks }: Input): AsyncIterable<Line> {
 }
 
 /**
- * Finds the text of each top-level object by counting braces, and leaves the rest to JSON.parse.
+ * Finds the text of each item by counting brackets, and leaves the rest to JSON.parse. The items are
+ * the members of one object, or objects, whose enclosing array is optional.
  */
-class ObjectSplitter {
-  /** `other` is text that does not begin with a brace. It extends to the end of its line. */
-  #state: 'between' | 'object' | 'string' | 'escape' | 'other' = 'between'
+class Splitter {
+  readonly #container: 'array' | 'object'
+  /** `other` is text that does not begin like an item. It extends to the end of its line. */
+  #state: 'between' | 'item' | 'string' | 'escape' | 'other' = 'between'
+  #place: 'before' | 'inside' | 'after' = 'before'
   #depth = 0
-  #isInArray = false
   #pending = ''
   #firstLine = 1
   #line = 1
   #previous = ''
   /** The last character seen outside a string, not counting white space. */
   #lastSign = ''
+
+  constructor(container: 'array' | 'object') {
+    this.#container = container
+  }
 
   get pendingLength(): number {
     return this.#pending.length
@@ -109,22 +147,22 @@ class ObjectSplitter {
 
   end(): readonly Line[] {
     if (this.pendingLength > LINE_LENGTH_MAX) {
-      return [
-        invalidLine(this.#firstLine, `the object has more than ${LINE_LENGTH_MAX} characters`)
-      ]
+      const advice = this.#container === 'array' ? `. ${OBJECT_ADVICE}` : ''
+      return [invalidLine(this.#firstLine, `it has over ${LINE_LENGTH_MAX} characters${advice}`)]
     }
     const rest = this.#state === 'between' ? [] : this.#take('')
-    return this.#isInArray ? [...rest, invalidLine(this.#line, 'the array is not closed')] : rest
+    if (this.#place !== 'inside') return rest
+    return [...rest, invalidLine(this.#line, `the ${this.#container} is not closed`)]
   }
 
   /**
-   * Whether the current object ends before `character`. If a closing quote or brace is missing, the
-   * object ends at a line break, so that later lines are still checked.
+   * Whether the current item ends before `character`. If a closing quote or brace is missing, the
+   * item ends at a line break, so that later lines are still checked.
    */
   #endsBefore(character: string): boolean {
     if (this.#state === 'between') return false
-    if (this.#state !== 'object') return isLineEnd(character)
-    if (this.#depth === 0) return true
+    if (this.#state !== 'item') return isLineEnd(character)
+    if (this.#depth <= 0) return this.#container === 'array' || ',}'.includes(character)
     return character === '{' && isLineEnd(this.#previous) && !':,['.includes(this.#lastSign)
   }
 
@@ -132,42 +170,62 @@ class ObjectSplitter {
     const state = this.#state
     if (state === 'escape') this.#state = 'string'
     else if (state === 'string') {
-      if (character === '"') this.#state = 'object'
+      if (character === '"') this.#state = 'item'
       else if (character === '\\') this.#state = 'escape'
     } else if (state !== 'other' && character > ' ') this.#onSign(character)
   }
 
   #onSign(character: string): void {
     this.#lastSign = character
-    if (character === '{') {
-      this.#state = 'object'
-      this.#depth++
-    } else if (this.#state === 'object') {
-      if (character === '}') this.#depth--
-      else if (character === '"') this.#state = 'string'
-    } else if (character === (this.#isInArray ? ']' : '[')) this.#isInArray = !this.#isInArray
-    else if (character !== ',') this.#state = 'other'
+    if (this.#state === 'between') this.#state = this.#stateAfterGap(character)
+    if (this.#state !== 'item') return
+    if (character === '"') this.#state = 'string'
+    else if ('{['.includes(character)) this.#depth++
+    else if ('}]'.includes(character)) this.#depth--
+  }
+
+  #stateAfterGap(character: string): 'between' | 'item' | 'other' {
+    const isInside = this.#place === 'inside'
+    const isArray = this.#container === 'array'
+    if (isArray ? character === '{' : isInside && character === '"') return 'item'
+    const [open, close] = isArray ? '[]' : '{}'
+    if (isInside && character === close) this.#place = isArray ? 'before' : 'after'
+    else if (this.#place === 'before' && character === open) this.#place = 'inside'
+    else if (character !== ',') return 'other'
+    return 'between'
   }
 
   #take(rest: string): readonly Line[] {
     const text = this.#pending + rest
+    const isOther = this.#state === 'other'
     this.#pending = ''
     this.#state = 'between'
     this.#depth = 0
     if (COMMENT.test(text)) return []
-    if (!text.startsWith('{')) this.#isInArray &&= !text.trimEnd().endsWith(']')
-    return [{ number: this.#firstLine, isJson: true, parse: () => parseObject(text) }]
+    const isArray = this.#container === 'array'
+    if (!isOther) {
+      const parse = () => (isArray ? parseObject(text) : parseMember(`{${text}}`))
+      return [{ number: this.#firstLine, isJson: true, parse }]
+    }
+    if (text.trimEnd().endsWith(isArray ? ']' : '}')) this.#place = 'before'
+    const expected = isArray ? 'a JSON object with "key" and "value"' : 'one JSON object'
+    return [invalidLine(this.#firstLine, `expected ${expected}, not ${quote(text)}`)]
   }
 }
 
 const isLineEnd = (character: string): boolean => character === '\n' || character === '\r'
 
 function parseObject(text: string): Row {
-  if (!text.startsWith('{'))
-    refuse(`expected a JSON object with "key" and "value", not ${quote(text)}`)
   try {
     return parseExactly(text) as Row
   } catch (error) {
     refuse(`invalid JSON: ${errorMessage(error).replace(/ \(line \d+ .*/, '')}`)
   }
+}
+
+function parseMember(text: string): Row {
+  const [key = '', value] = Object.entries(parseObject(text)).flat() as [string?, unknown?]
+  // JSON.parse keeps only the last of two properties with the same name.
+  const problem = typeof value === 'object' ? findJsonError(text) : undefined
+  return problem === undefined ? { key, value } : refuse(`the value of ${quote(key)} ${problem}`)
 }

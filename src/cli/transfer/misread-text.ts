@@ -1,11 +1,10 @@
 import { isError } from '../../base/platform/errors.ts'
-import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
 import { jsonOrText } from '../../client/codecs/codecs.ts'
 import { formatCount } from '../progress.ts'
 import { MAY_BE_JSON } from './json.ts'
-import { type KeyRecord, quote } from './record.ts'
+import { KeyTally } from './key-tally.ts'
+import type { KeyRecord } from './record.ts'
 
-const KEYS_SHOWN_MAX = 10
 const CLIENT_CODEC = jsonOrText()
 
 /**
@@ -13,20 +12,19 @@ const CLIENT_CODEC = jsonOrText()
  * cell `1.10`, or a string that holds JSON with spaces, as an export writes it.
  */
 export class MisreadText {
-  #count = 0
-  readonly #keys: string[] = []
+  readonly #keys = new KeyTally()
 
   add({ key, value, text, mayBeExported }: KeyRecord): void {
     if (text === undefined || mayBeExported || !MAY_BE_JSON.test(text) || isString(value)) return
-    if (++this.#count <= KEYS_SHOWN_MAX) this.#keys.push(quote(losslessText(key)))
+    this.#keys.add(key)
   }
 
   warning(): string | undefined {
-    if (this.#count === 0) return undefined
-    const keys = this.#keys.join(', ') + (this.#count > KEYS_SHOWN_MAX ? ', …' : '')
+    const { count, examples } = this.#keys
+    if (count === 0) return undefined
     return (
-      `the client will read ${formatCount(this.#count, 'text value')} as JSON, as it reads ` +
-      `1.10 as the number 1.1: ${keys}. To store text as strings, import with --strings, ` +
+      `the client will read ${formatCount(count, 'text value')} as JSON, as it reads ` +
+      `1.10 as the number 1.1: ${examples}. To store text as strings, import with --strings, ` +
       'unless the file is an export'
     )
   }

@@ -54,6 +54,10 @@ const CONTENT_ENCODING = new RegExp(CONTENT_ENCODING_PATTERN, 'u')
 /** Requires a UTC offset, so that the result does not depend on the machine's time zone. */
 const RFC_3339 = /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:?\d\d)$/i
 const QUOTED_LENGTH_MAX = 60
+/** Matches characters that an editor could damage, or a terminal could interpret. */
+export const CONTROLS = /[^\P{Cc}\t\r\n]/gu
+export const OBJECT_ADVICE = 'If the file is one object of keys and values, use --format object'
+export const ROW_ADVICE = `to store whole rows, name the key field with --key FIELD. ${OBJECT_ADVICE}`
 
 export class InvalidRecord extends Error {
   override readonly name = 'InvalidRecord'
@@ -78,16 +82,16 @@ export function fieldsOf(
   }
 }
 
-/** Bytes that an editor could damage, or a terminal could interpret, are written as base64. */
 function bytesField(name: 'key' | 'value', bytes: Uint8Array): Fields {
   const text = utf8Text(bytes)
-  if (text !== undefined && !/[^\P{Cc}\t\r\n]/u.test(text)) return { [name]: text }
+  if (text !== undefined && !text.match(CONTROLS)) return { [name]: text }
   return { [`${name}Base64`]: Buffer.from(bytes).toString('base64') }
 }
 
 /** With `keyField`, that field is the key and the whole row is the value. Throws InvalidRecord. */
 export function recordOf(row: Row, keyField: string | undefined, now: number): KeyRecord {
   const fields = keyField === undefined ? knownFields(row) : wholeRow(row, keyField)
+  const [key, value] = [checkSize('key', bytesOf(fields, 'key')), bytesOf(fields, 'value')]
   const contentEncoding = fields.contentEncoding || undefined
   if (contentEncoding !== undefined && !CONTENT_ENCODING.test(contentEncoding)) {
     refuse(`contentEncoding must be a name such as gzip, not ${quote(contentEncoding)}`)
@@ -101,7 +105,6 @@ export function recordOf(row: Row, keyField: string | undefined, now: number): K
   if (type === 'counter' && !(Number.isSafeInteger(count) && String(count) === fields.value)) {
     refuse(`the value of a counter must be a safe integer, not ${quote(fields.value ?? '')}`)
   }
-  const [key, value] = [checkSize('key', bytesOf(fields, 'key')), bytesOf(fields, 'value')]
   const isPlain =
     keyField === undefined && type !== 'counter' && !contentEncoding && !fields.valueBase64
   const text = isPlain && hasTextValue(row) ? fields.value : undefined
@@ -121,13 +124,13 @@ export function checkSize(name: 'key' | 'value', bytes: Uint8Array): Uint8Array 
   return name === 'key' && bytes.length === 0 ? refuse('the key is empty') : bytes
 }
 
-const textOf = (value: unknown): string =>
+export const textOf = (value: unknown): string =>
   typeof value === 'string' ? value : JSON.stringify(value)
 
 function keyText(key: unknown): string {
   const text = textOf(key)
   if (typeof key === 'string' || /^-?\d/.test(text)) return text
-  refuse(`the key must be text or a number, not ${quote(text)}`)
+  refuse(`the key must be text or a number, not ${quote(text)}. ${OBJECT_ADVICE}`)
 }
 
 export function isKeyField(name: string, keyField: string | undefined): boolean {
@@ -142,7 +145,9 @@ function knownFields(row: Row): Fields {
     const name = fieldNamed(given)
     if (name === undefined) {
       if (!MISNAMED.test(given)) continue
-      refuse(`the field ${quote(given)} is unknown; the fields are ${FIELDS.join(', ')}`)
+      refuse(
+        `the field ${quote(given)} is unknown; the fields are ${FIELDS.join(', ')}. ${OBJECT_ADVICE}`
+      )
     }
     if (name in fields) refuse(`the field ${name} is given twice`)
     if (value !== null || name === 'value')
@@ -163,13 +168,7 @@ function bytesOf(fields: Fields, name: 'key' | 'value'): Uint8Array {
   const text = fields[name]
   const base64 = fields[`${name}Base64`]
   if (!base64) {
-    const given =
-      text ??
-      base64 ??
-      refuse(
-        `the ${name} is missing; to store whole rows as values, choose the key field ` +
-          'with --key FIELD'
-      )
+    const given = text ?? base64 ?? refuse(`the ${name} is missing; ${ROW_ADVICE}`)
     if (!given.isWellFormed()) refuse(`the ${name} has an unpaired surrogate; use ${name}Base64`)
     return Buffer.from(given)
   }

@@ -1,14 +1,15 @@
 import { createReadStream } from 'node:fs'
 import { type FileHandle, open, stat, writeFile } from 'node:fs/promises'
 import process from 'node:process'
-import { addAbortSignal } from 'node:stream'
+import { addAbortSignal, pipeline } from 'node:stream'
+import { createGunzip } from 'node:zlib'
 import { errorCode, errorMessage } from '../../base/platform/errors.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { readAt } from '../data-files/input-files.ts'
 import { openTemporary } from '../data-files/temporary-file.ts'
 import { CSV } from './csv.ts'
-import type { Line } from './format.ts'
-import { firstLineOf, JSON_LINES } from './json.ts'
+import type { Format, Input, Line } from './format.ts'
+import { firstLineOf, isPlainObject, JSON_LINES, readMembers } from './json.ts'
 
 const CHUNK_BYTES = 256 * 1024
 /** As in the WHATWG Encoding Standard, these first two bytes declare the encoding. */
@@ -17,9 +18,15 @@ const BYTE_ORDER_MARKS: Readonly<Record<string, string>> = {
   fffe: 'utf-16le',
   feff: 'utf-16be'
 }
+const GZIP_MAGIC = Buffer.from('1f8b', 'hex')
+const READERS: Readonly<Record<string, Format['read']>> = {
+  jsonl: JSON_LINES.read,
+  csv: CSV.read,
+  object: readMembers
+}
 
 export interface ReadOptions {
-  /** `jsonl` or `csv`. By default, input that begins with `[` or `{` is JSON. */
+  /** One of `READERS`. By default it is detected. */
   readonly format?: string | undefined
   /** A label of the WHATWG Encoding Standard. A byte order mark takes precedence. */
   readonly encoding?: string | undefined
@@ -32,55 +39,88 @@ export class Source implements AsyncDisposable {
   /** How much of the input the current pass has read, from 0 to 1. */
   fraction = 0
   readonly #handle: FileHandle
+  readonly #signal: AbortSignal
+  #read: Format['read'] | undefined
 
   /** `-` is standard input. Rejects with InvalidOptions. */
   static async open(file: string, signal: AbortSignal): Promise<Source> {
     const name = file === '-' ? 'standard input' : file
     try {
-      if (file !== '-' && (await stat(file)).isFile()) return new Source(name, await open(file))
+      const isFile = file !== '-' && (await stat(file)).isFile()
+      if (isFile) return new Source(name, await open(file), signal)
       const stream = file === '-' ? process.stdin : createReadStream(file)
       const chunks = addAbortSignal(signal, stream)
       const copy = await openTemporary()
       await writeFile(copy, chunks)
-      return new Source(name, copy)
+      return new Source(name, copy, signal)
     } catch (cause) {
       signal.throwIfAborted()
       throw new InvalidOptions(`cannot read ${name}: ${errorMessage(cause)}`, { cause })
     }
   }
 
-  private constructor(name: string, handle: FileHandle) {
+  private constructor(name: string, handle: FileHandle, signal: AbortSignal) {
     this.name = name
     this.#handle = handle
+    this.#signal = signal
   }
 
-  async lines({ format, encoding, keyField }: ReadOptions): Promise<AsyncIterable<Line>> {
-    const start = (await this.#chunks(encoding).next()).value ?? ''
+  async lines({ format = '', encoding, keyField }: ReadOptions): Promise<AsyncIterable<Line>> {
+    await using head = this.#text(encoding)
+    const start = (await head.next()).value ?? ''
     if (start.includes('\0')) throw this.#notText()
-    const isJson = format === undefined ? /^[[{]/.test(firstLineOf(start)) : format === 'jsonl'
-    return (isJson ? JSON_LINES : CSV).read({ chunks: this.#chunks(encoding), start, keyField })
+    const input = (): Input => ({ chunks: this.#text(encoding), start, keyField })
+    this.#read ??= READERS[format] ?? (await this.#detect(input()))
+    return this.#read(input())
   }
 
-  async *#chunks(encoding = 'utf-8'): AsyncGenerator<string, undefined> {
+  /** A lone object could also be one row of JSON lines, so only the name `.json` rules that out. */
+  async #detect(input: Input): Promise<Format['read']> {
+    const [first] = firstLineOf(input.start)
+    if (first !== '[' && first !== '{') return CSV.read
+    const mayBeObject = first === '{' && !input.keyField && /\.json(\.gz)?$/i.test(this.name)
+    return mayBeObject && (await isPlainObject(input)) ? readMembers : JSON_LINES.read
+  }
+
+  async *#text(encoding = 'utf-8'): AsyncGenerator<string, undefined> {
     try {
-      const { size } = await this.#handle.stat()
-      const mark = Buffer.from(await readAt(this.#handle, 0, 2)).toString('hex')
-      const decoder = new TextDecoder(BYTE_ORDER_MARKS[mark] ?? encoding, { fatal: true })
-      for (let position = 0; position < size; position += CHUNK_BYTES) {
-        const chunk = await readAt(this.#handle, position, CHUNK_BYTES)
-        this.fraction = position / size
-        yield decoder.decode(chunk, { stream: position + CHUNK_BYTES < size })
+      // The name does not tell: a pipe has none, and release 0.6.0 wrote plain text to `.gz` files.
+      const isGzip = GZIP_MAGIC.equals(await readAt(this.#handle, 0, GZIP_MAGIC.length))
+      // The callback is empty because the iteration throws the same errors.
+      const chunks = isGzip
+        ? pipeline(this.#bytes(), createGunzip({ chunkSize: CHUNK_BYTES }), () => {})
+        : this.#bytes()
+      let decoder: InstanceType<typeof TextDecoder> | undefined
+      for await (const chunk of chunks) {
+        this.#signal.throwIfAborted()
+        const mark = Buffer.from(chunk.subarray(0, 2)).toString('hex')
+        decoder ??= new TextDecoder(BYTE_ORDER_MARKS[mark] ?? encoding, { fatal: true })
+        yield decoder.decode(chunk, { stream: true })
       }
+      if (decoder !== undefined) yield decoder.decode()
     } catch (cause) {
+      this.#signal.throwIfAborted()
       if (errorCode(cause) === 'ERR_ENCODING_INVALID_ENCODED_DATA') throw this.#notText()
-      throw new InvalidOptions(`cannot read ${this.name}: ${errorMessage(cause)}`, { cause })
+      const problem = errorCode(cause).startsWith('Z_')
+        ? `its gzip data is truncated or damaged (${errorMessage(cause)})`
+        : errorMessage(cause)
+      throw new InvalidOptions(`cannot read ${this.name}: ${problem}`, { cause })
+    }
+  }
+
+  async *#bytes(): AsyncGenerator<Uint8Array> {
+    const { size } = await this.#handle.stat()
+    for (let position = 0; position < size; position += CHUNK_BYTES) {
+      this.fraction = position / size
+      yield await readAt(this.#handle, position, CHUNK_BYTES)
     }
   }
 
   #notText(): Error {
     return new InvalidOptions(
-      `${this.name} is not text in the expected encoding; save it as CSV or JSON lines in UTF-8, ` +
-        'or name its encoding, as in --encoding windows-1252. For a backup, use "keymesh restore"'
+      `${this.name} is not text in the expected encoding, nor such text in gzip; unpack any other ` +
+        'archive, save it as CSV or JSON in UTF-8, or name its encoding, as in --encoding ' +
+        'windows-1252. For a backup, use "keymesh restore"'
     )
   }
 

@@ -1,4 +1,6 @@
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { gunzipSync } from 'node:zlib'
 import { expect, test } from 'vitest'
 import { connect } from '../../../src/client/index.ts'
 import { BIN, runCommand } from '../../support/processes/command.ts'
@@ -72,4 +74,32 @@ test('the client reads the strings of a file as strings', async () => {
   expect(await kv.get('s/csv')).toBe('1.10')
   const fromRedis = ['import', '--strings', '--from', `redis://${new URL(url).host}`]
   expect(await keymesh(fromRedis, '', 2)).toContain('cannot be combined')
+})
+
+test('compressed columns reverse an import with --key', async () => {
+  await using sandbox = new NodeSandbox()
+  const node = sandbox.start('node', ['--bootstrap', '--partitions', '4'])
+  await node.ready(READY_MS_MAX)
+  const environment = { KEYMESH_SEED: await node.listening(), KEYMESH_TIMEOUT: '60s' }
+  const keymesh = async (args: string[], stdin = '', code = 0) => {
+    const run = await runCommand(args, { environment, stdin })
+    expect(run.code, run.stderr).toBe(code)
+    return run
+  }
+  // More rows than the transaction of a small export holds.
+  const rows = Array.from({ length: 2_500 }, (_, i) => `'=${i},${1_000 + i}\n`)
+  const csv = `name,id\n${rows.join('')}`
+  await keymesh(['import', '--key', 'id', '--to-prefix', 'a/'], csv)
+  const file = join(sandbox.directory, 'staff.CSV.GZ')
+  await keymesh(['export', '--prefix', 'a/', '--key', 'id', file])
+  expect(gunzipSync(readFileSync(file)).toString()).toBe(csv)
+  const again = await keymesh(['import', '--key', 'id', '--dry-run', file])
+  expect(again.stdout.toString()).toBe('would import 2,500 keys\n')
+
+  await keymesh(['import', '--format', 'object'], '{"b/1":{"n":1},"b/2":"text"}')
+  const small = await keymesh(['export', '--prefix', 'b/', '--key', 'id', '--format', 'csv'], '', 1)
+  expect(small.stdout.toString()).toBe('id,n\n1,1\n')
+  expect(small.stderr).toMatch(/not JSON objects.*"b\/2"/)
+  expect((await keymesh(['export', `${file}.zst`], '', 2)).stderr).toContain('cannot write a .zst')
+  expect((await keymesh(['export', '--key', 'id'], '', 2)).stderr).toContain('needs --format csv')
 })

@@ -1,14 +1,21 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { gzipSync, zstdCompressSync } from 'node:zlib'
 import { parse } from 'csv-parse/sync'
 import * as fc from 'fast-check'
 import { afterAll, expect, test } from 'vitest'
 import type { Invocation } from '../../../src/cli/result.ts'
+import { Columns } from '../../../src/cli/transfer/columns.ts'
 import { CSV } from '../../../src/cli/transfer/csv.ts'
 import { importFile } from '../../../src/cli/transfer/import.ts'
-import { isEmbedded, JSON_LINES, parseExactly } from '../../../src/cli/transfer/json.ts'
-import { fieldsOf, InvalidRecord, recordOf } from '../../../src/cli/transfer/record.ts'
+import {
+  isEmbedded,
+  JSON_LINES,
+  parseExactly,
+  readMembers
+} from '../../../src/cli/transfer/json.ts'
+import { fieldsOf, InvalidRecord, recordOf, textOf } from '../../../src/cli/transfer/record.ts'
 import { redisWritesOf } from '../../../src/cli/transfer/redis-values.ts'
 import { type ReadOptions, Source } from '../../../src/cli/transfer/source.ts'
 
@@ -16,8 +23,12 @@ const directory = mkdtempSync(join(tmpdir(), 'keymesh-transfer-'))
 afterAll(() => rmSync(directory, { recursive: true }))
 
 /** Returns `key=value` for each valid line, and `line: reason` for each invalid one. */
-async function read(content: string | Buffer, options: ReadOptions = {}, encoding?: 'hex') {
-  const file = join(directory, 'input')
+async function read(
+  content: string | Buffer,
+  options: ReadOptions & { name?: string } = {},
+  encoding?: 'hex'
+) {
+  const file = join(directory, options.name ?? 'input')
   writeFileSync(file, content)
   await using source = await Source.open(file, new AbortController().signal)
   const results: string[] = []
@@ -55,7 +66,13 @@ test.each([',', ';', '\t', '|', ' '])(
   'no exported cell is a formula if split at %j',
   async (delimiter) => {
     const pairs = await fc.sample(fc.tuple(anyBytes, anyBytes), { seed: 1, numRuns: 1_000 })
-    const lines = pairs.map(([key, value]) => CSV.write(fieldsOf({ key, value, revision: 1 })))
+    const objects = pairs.map(
+      ([a, b], i) => [`${i}`, { a: `${a}`, id: `${i}`, b: `${b}` }] as const
+    )
+    const lines = [
+      ...pairs.map(([key, value]) => CSV.write(fieldsOf({ key, value, revision: 1 }))),
+      ...inColumns(objects).lines
+    ]
     // A spreadsheet honours only the quotes at which it believes that a cell begins.
     const cells = lines.flatMap((line) =>
       delimiter === ','
@@ -287,4 +304,154 @@ test.each([
   [`{"key":"${'k'.repeat(5_000)}","value":1}`, /^1: the key has 5000 bytes; the maximum is 4096/]
 ])('invalid input %# is refused with its line and cause', async (content, message) => {
   expect((await read(content)).at(-1)).toMatch(message)
+})
+
+test('gzip is recognized by its content, in any format and across chunks', async () => {
+  const value = '€'.repeat(200_000)
+  const members = [gzipSync('key;value\n'), gzipSync(`a;${value}`)]
+  expect(await read(Buffer.concat(members))).toEqual([`a=${value}`])
+  expect(await read(gzipSync(Buffer.from('\ufeffkey,value\na,à', 'utf16le')))).toEqual(['a=à'])
+  expect(await read(gzipSync('{"a":1}'), { name: 'A.JSON.GZ' })).toEqual(['a=1'])
+  // As release 0.6.0 exported it.
+  expect(await read('{"key":"a","value":1}\n', { name: 'a.csv.gz' })).toEqual(['a=1'])
+})
+
+test.each(['key,value\na,1\n', '{"key":"a","value":1}\n'])(
+  'a truncated, damaged or foreign archive of %j is refused',
+  async (text) => {
+    const whole = gzipSync(text + '\n'.repeat(300_000))
+    const damaged = whole.map((byte, i) => (i === whole.length - 5 ? ~byte : byte))
+    for (const bytes of [whole.subarray(0, 2), whole.subarray(0, -1), Buffer.from(damaged)])
+      await expect(read(bytes)).rejects.toThrow('gzip data is truncated or damaged')
+    await expect(read(zstdCompressSync(text), { name: 'a.gz' })).rejects.toThrow('unpack any other')
+  }
+)
+
+const AS_JSON = { name: 'input.json' }
+
+test('a plain object keeps each member, with all its digits', async () => {
+  const content =
+    '\ufeff{\r\n"a\\",}": [1,{"b":"]"}], "__proto__": {"__proto__":1},\n' +
+    '"n": 12345678901234567890, "7": null, "n" : "x"}\n'
+  expect(await read(content, AS_JSON)).toEqual([
+    'a",}=[1,{"b":"]"}]',
+    '__proto__={"__proto__":1}',
+    'n=12345678901234567890',
+    '7=null',
+    'n=x'
+  ])
+  expect(await check(content, { format: 'object' })).toMatchObject({
+    counts: { keys: 4, duplicates: 1 },
+    exitCode: 1
+  })
+})
+
+test('any object is read as its members, indented or not', async () => {
+  const objects = fc.dictionary(fc.string({ minLength: 1 }), fc.jsonValue())
+  for (const [i, object] of (await fc.sample(objects, { seed: 1, numRuns: 50 })).entries()) {
+    expect(await read(JSON.stringify(object, null, i % 2), { format: 'object' })).toEqual(
+      Object.entries(object).map(([key, value]) => `${key}=${textOf(value)}`)
+    )
+  }
+})
+
+test('a member is available before the rest of its object has been read', async () => {
+  async function* chunks() {
+    yield '{"a":1,'
+    await Promise.reject(new Error('read too far'))
+  }
+  const lines = readMembers({ chunks: chunks(), start: '', keyField: undefined })
+  const { value } = await lines[Symbol.asyncIterator]().next()
+  expect(value.parse()).toEqual({ key: 'a', value: 1 })
+})
+
+test('rows in a .json file remain rows', async () => {
+  const long = `{"note":"${'x'.repeat(300_000)}","Key":"a","value":1}`
+  expect(await read(long, AS_JSON)).toEqual(['a=1'])
+  expect(await read('{"id":1}', { ...AS_JSON, keyField: 'id' })).toEqual(['1={"id":1}'])
+})
+
+test.each([
+  ['input.jsonl', '{"id":1,"name":"Ada"}'],
+  ['input.json', '{"id":1}\n{"id":2}'],
+  ['input.json', '{"name":"a","value":1}'],
+  ['input.json', '{"key":"secret","ttl":30}'],
+  ['input.json', '{"rows":[{"key":"a","value":1}]}']
+])('%s with %j is ambiguous, and the message names the flag', async (name, content) => {
+  expect((await read(content, { name }))[0]).toMatch(/^1: .*--format object/)
+})
+
+test.each([
+  ['{"a":1,\n"b":2', /^2: the object is not closed/],
+  ['{"a":1 "b":2}', /^1: invalid JSON/],
+  ['{"a":{"x":1,"x":2}}', /^1: the value of "a" has "x" a second time/],
+  ['{"a":1}\n{"b":2}', /^2: expected one JSON object/],
+  ['[{"a":1}]', /^1: expected one JSON object/]
+])('the object %j is refused', async (content, message) => {
+  expect((await read(content, { format: 'object' })).at(-1)).toMatch(message)
+})
+
+type Stored = readonly [key: string, value: unknown, expiresAt?: number]
+
+function inColumns(stored: readonly Stored[], keyField = 'id', prefix = '') {
+  const entries = stored.map(([key, value, expiresAt]) => ({
+    key: Buffer.from(key),
+    value: Buffer.from(textOf(value)),
+    revision: 1,
+    ...(expiresAt !== undefined && { expiresAt })
+  }))
+  const columns = new Columns(keyField, prefix)
+  for (const entry of entries) columns.discover(entry)
+  const lines = [columns.header, ...entries.flatMap((entry) => columns.write(entry))]
+  const [omitted, changed]: [string[], string[]] = [[], []]
+  columns.report(
+    (message) => omitted.push(message),
+    (message) => changed.push(message)
+  )
+  return { lines, omitted, changed }
+}
+
+test('an import restores the columns of each value that the export does not report', async () => {
+  const texts = await fc.sample(fc.tuple(anyBytes, anyBytes), { seed: 2, numRuns: 500 })
+  const exact = texts
+    .map(([a, b], i): Stored => {
+      const key = `${a}${i}`
+      return [key, { 'a|b|c|d': `${b}`, '@id': key, ['__proto__']: `${a}` }]
+    })
+    .filter((one) => inColumns([one], '@id').omitted.length === 0)
+  expect(exact.length).toBeGreaterThan(100)
+  const { lines, changed } = inColumns(exact, '@id')
+  expect(changed).toEqual([])
+  expect(await read(lines.join(''), { keyField: '@id' })).toEqual(
+    exact.map(([key, value]) => `${key}=${textOf(value)}`)
+  )
+})
+
+test('the key column has the prefix only if the values do', () => {
+  expect(inColumns([['p/1', { id: '1' }]], 'id', 'p/').lines).toEqual(['id\n', '1\n'])
+  expect(inColumns([['p/1', { id: 'p/1' }]], 'id', 'p/').lines).toEqual(['id\n', 'p/1\n'])
+  expect(inColumns([]).lines).toEqual(['id\n'])
+})
+
+test('columns report what they cannot express', () => {
+  const { lines, omitted, changed } = inColumns([
+    ['1', '{"id":1,"n":12345678901234567890}'],
+    ['2', { tags: ['x'] }],
+    ['3', [1]],
+    ['4', { id: 'other' }],
+    ['5', { id: '5', n: 'a;=1', tags: '\0' }, 1],
+    ['6', { ' n': '' }]
+  ])
+  expect(lines.join('')).toBe(
+    'id,n,tags\n1,12345678901234567890,\n2,,"[""x""]"\n5,"a;\'=1",\ufffd\n'
+  )
+  expect(omitted.join('\n')).toMatch(
+    /not JSON objects.*"3".*\n.*differs.*"4".*\n.*expiry.*"5".*\n.*altered.*"5".*\n.*names.*"6"/
+  )
+  expect(changed.join('\n')).toMatch(/as strings \(2 keys: "1", "2"\).*\n.*missing.*"1", "2"/)
+})
+
+test('values that use their fields as a dictionary are refused', () => {
+  const stored = Array.from({ length: 7_000 }, (_, i): Stored => [`${i}`, { [`field ${i}`]: '' }])
+  expect(() => inColumns(stored)).toThrow('export without --key')
 })
