@@ -68,7 +68,7 @@ export type UnflushedRow = Uint8Array | OffloadedRow
 
 export interface RowWrite extends Omit<StateWrite, 'value'> {
   readonly value: UnflushedRow | undefined
-  /** Whether the store has the key before this write. Undefined if that is not certain. */
+  /** Whether the store has the key, if that is certain. The key then occurs once in its batch. */
   readonly wasStored?: boolean | undefined
   /** A hint: where the stored value was when its head was read. It saves a lookup. */
   readonly replacedAt?: Location | undefined
