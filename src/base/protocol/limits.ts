@@ -26,9 +26,9 @@ export const TRANSACTION_BYTES_MAX = 8 * 1024 * 1024 + 64 * 1024
 /** Each condition, each operation and the idempotency key may be in a different group. */
 export const TRANSACTION_GROUPS_MAX = 2 * TRANSACTION_OPERATIONS_MAX + 1
 export const ROUND_MEMBERS_MAX = 256
-/** The writes of a `write-batch` command, and its size. Clients stay below LARGE_WRITE_BYTES. */
+/** The writes of a `write-batch` command, and its size, of which clients use at most half. */
 export const BATCH_WRITES_MAX = 128
-export const BATCH_BYTES_MAX = 64 * 1024
+export const BATCH_BYTES_MAX = 256 * 1024
 /** Keys per `clear` command. */
 export const CLEAR_KEYS_MAX = 1_024
 /** Transaction records per `forget` command. */
@@ -81,6 +81,10 @@ const BYTES_PER_MS_MIN = 125
 
 /** What a time limit allows for sending `bytes`, where it cannot see their progress. */
 export const transferMsMax = (bytes: number): number => Math.floor(bytes / BYTES_PER_MS_MIN)
+
+/** A batch succeeds or times out as a whole, so sending it may take only a quarter of its time. */
+export const batchBytesMax = (timeoutMs: number): number =>
+  Math.min(BATCH_BYTES_MAX / 2, Math.max(LARGE_WRITE_BYTES, (BYTES_PER_MS_MIN * timeoutMs) / 4))
 
 /**
  * How full a node's disk is; encoded as the index in DISK_LEVELS.

@@ -7,15 +7,15 @@ import { WRITE_BATCHES_SINCE } from '../../base/protocol/commands/write-batch.ts
 import type { Failure } from '../../base/protocol/errors.ts'
 import type { GroupId } from '../../base/protocol/ids.ts'
 import type { DataOperation } from '../../base/protocol/keys/operation.ts'
-import { BATCH_WRITES_MAX, LARGE_WRITE_BYTES } from '../../base/protocol/limits.ts'
+import { BATCH_WRITES_MAX, batchBytesMax, LARGE_WRITE_BYTES } from '../../base/protocol/limits.ts'
 import { CANCELLED, unknownOutcome, withAdvice } from '../routing/calls/call.ts'
 import { groupOf } from '../routing/calls/transaction-plan.ts'
 import type { CallOutcome, OnOutcome, RequestOptions } from '../routing/calls/types.ts'
 import { reserveMsOf } from '../routing/window/waiting-call.ts'
 import type { BaseContext } from './base-context.ts'
 
-/** With its header and its groups, a batch remains a small command. */
-const BYTES_MAX = LARGE_WRITE_BYTES - 512
+/** What the groups and the header of a batch add to its operations. */
+const OVERHEAD_BYTES = 512
 /** Timeouts within this factor of each other count as one, the shortest. */
 const TIMEOUT_STEP = 1.02
 
@@ -65,9 +65,9 @@ export class WriteBatches {
     this.#map = map
   }
 
-  /** Whether so many writes, with so many `operationBytes`, can share a command. */
-  fits(count: number, bytes: number): boolean {
-    if (count > BATCH_WRITES_MAX || bytes > BYTES_MAX) return false
+  /** Whether so many writes, with so many `operationBytes`, fit into a batch; by default into any. */
+  fits(count: number, bytes: number, bytesMax = LARGE_WRITE_BYTES): boolean {
+    if (count > BATCH_WRITES_MAX || bytes + OVERHEAD_BYTES > bytesMax) return false
     return (this.#map()?.clusterVersion ?? 0) >= WRITE_BATCHES_SINCE
   }
 
@@ -119,7 +119,8 @@ export class WriteBatches {
       for (const member of run) member.group = group
       const name = batchNameOf(first, map)
       const batch = open.get(name)
-      if (batch && this.fits(batch.members.length + run.length, batch.bytes + bytes)) {
+      const bytesMax = batchBytesMax(first.leftMs)
+      if (batch && this.fits(batch.members.length + run.length, batch.bytes + bytes, bytesMax)) {
         batch.members.push(...run)
         batch.bytes += bytes
       } else {

@@ -60,7 +60,8 @@ function selectLeader(deps: RouterDeps, call: Call, route: GroupRoute, now: numb
 function hasNewPath({ connections }: RouterDeps, call: Call, node: NodeId, now: number): boolean {
   if (!call.hasCopyAt(node)) return true
   const link = connections.linkTo(node, now)
-  return !call.isLargeWrite && !call.copies.some((it) => it.node === node && it.link === link)
+  if (call.isLargeWrite && call.operation.kind !== 'write-batch') return false
+  return !call.copies.some((it) => it.node === node && it.link === link)
 }
 
 /**

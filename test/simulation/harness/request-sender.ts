@@ -57,6 +57,12 @@ export class Sender {
     return this.#request('sender', { kind, timeoutMs, body })
   }
 
+  sendBatch(count: number, valueBytes: number): number {
+    const writes = Array(count).fill({ group: GROUP, operation: put(0, valueBytes) })
+    const body = command(this.#lastId + 1, { type: 'write-batch', writes })
+    return this.#request('sender', { kind: 'mutate', timeoutMs: 4_000, body })
+  }
+
   /** Sends a PREPARE as the node `from`. */
   prepare(from: SimulatedNode, valueBytes = 0): number {
     const work = { checks: [], writes: [put(0, valueBytes)] }

@@ -49,12 +49,13 @@ test('writes beyond the byte limit wait at the leader, unless their timeout is s
   expect(sender.codes).toEqual({ '': 12, overloaded: 1 })
 })
 
-test('any number of waiting writes leaves room for a small write and a large PREPARE', () => {
+test('any number of waiting writes leaves room for small writes and a large PREPARE', () => {
   const { cluster, leader } = startSinglePartition('many')
   const sender = new Sender(leader)
   while (sender.answers.length === 0) sender.send('mutate', 4_000, LARGE_WRITE_BYTES)
   expect(sender.inFlight).toBeGreaterThan(REQUEST_BOUNDS.initial)
   sender.send('mutate', 4_000)
+  sender.sendBatch(128, 1_000)
   sender.prepare(cluster.nodes.find((node) => node !== leader) as SimulatedNode, MB)
   expect(sender.codes).toEqual({ overloaded: 1 })
 })

@@ -121,6 +121,19 @@ test('each log gets one command', () => {
   expect(sender.sizes).toHaveLength(2)
 })
 
+test.each([
+  { timeoutMs: 5_000, sizes: [126, 126, 48] },
+  { timeoutMs: 2_000, sizes: [59, 59, 59, 59, 59, 5] },
+  { timeoutMs: 400, sizes: times(20, () => 15) }
+])('records of 1 kB fill the batches that $timeoutMs ms allow', ({ timeoutMs, sizes }) => {
+  const { sender } = open(3)
+  const options = { ...OPTIONS, timeoutMs }
+  const value = 'x'.repeat(1_012)
+  const results = sender.run(...times(300, (i) => [{ ...put(`key${100 + i}`, value), options }]))
+  expect(results).toEqual(times(300, () => ['written']))
+  expect(sender.sizes).toEqual(sizes)
+})
+
 test('a long run takes a few requests, and a large write goes by itself in its place', () => {
   const { sender } = open(3)
   expect(sender.run(times(1_000, () => add('n')))).toEqual([times(1_000, (i) => `${i + 1}`)])

@@ -1,4 +1,5 @@
 import type { Clock } from '../../../base/platform/clock.ts'
+import { operationTypeOf } from '../../../base/protocol/commands/command.ts'
 import { LARGE_WRITE_BYTES } from '../../../base/protocol/limits.ts'
 import { LOCAL_COMMIT_MS } from '../../../base/protocol/timing.ts'
 import type { Responder } from '../replies.ts'
@@ -11,7 +12,9 @@ const WINDOW_BYTES = 1024 * 1024
  */
 const QUEUEING_FACTOR = 2
 
-export const isLargeWrite = (command: Uint8Array): boolean => command.length >= LARGE_WRITE_BYTES
+/** A batch consists of small writes, which must not wait behind large ones. */
+export const isLargeWrite = (command: Uint8Array): boolean =>
+  command.length >= LARGE_WRITE_BYTES && operationTypeOf(command) !== 'write-batch'
 
 interface PacedLog {
   readonly mayServe: boolean
