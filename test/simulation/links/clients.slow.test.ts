@@ -41,6 +41,15 @@ test('a put and a get each send the value once', async () => {
   expect(copiesSent()).toBe(2)
 })
 
+test('full batches of puts arrive in time, and are sent once', async () => {
+  const { cluster } = startBehindThinLink()
+  const value = 'x'.repeat(1_000)
+  await runProgram(cluster, async (kv) => {
+    await Promise.all(Array.from({ length: 250 }, (_, i) => kv.put(`key${i}`, value)))
+  })
+  expect(cluster.network.sent.bytes).toBeLessThan(1.3 * 250 * value.length)
+})
+
 test('a watch downloads the value once', async () => {
   const { cluster, copiesSent } = startBehindThinLink()
   await runProgram(cluster, async (kv, { connect }) => {
