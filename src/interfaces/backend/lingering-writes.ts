@@ -21,7 +21,7 @@ const WAIT_MS_MAX = 12
 /** A write with a shorter timeout ends the wait. */
 const TIMEOUT_MS_MIN = 100 * WAIT_MS_MAX
 /** If under a quarter of the callers write again in time, this many groups do not wait. */
-const GROUPS_WITHOUT_WAIT = 16
+const GROUPS_WITHOUT_WAIT = 4
 
 /** The writes that were sent in one turn. */
 interface Group {
