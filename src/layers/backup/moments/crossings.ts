@@ -12,7 +12,6 @@ import type { LocatedStore } from '../../loading/stores/locate.ts'
 import { changesBetween } from '../../moments/changes-between.ts'
 import { ALL_KEYS, type Cluster, presentOf } from '../../moments/cluster.ts'
 import type { Batches } from '../../moments/merge.ts'
-import { kindOf } from '../../moments/record-kinds.ts'
 import { transactionsOf } from './transactions.ts'
 
 /** A transaction that wrote both inside and outside a selection. */
@@ -22,8 +21,7 @@ export interface Crossing {
   readonly outside: Uint8Array
   /**
    * False if the two writes may be unrelated. The history cannot tell apart the Redis commands of
-   * one batch, the transactions that a standby has copied in one step, or any writes of one instant
-   * from before cluster version 5.
+   * one batch, nor any writes of one instant from before cluster version 5.
    */
   readonly isCertain: boolean
 }
@@ -91,11 +89,10 @@ export class CrossingSearch {
     const data = batch.filter((change) => mayHavePartners(change) && this.#isData(change))
     for (const { stamp, changes } of transactionsOf(data, this.#query.map.settings.partitions)) {
       const inside = changes.find(({ key }) => this.#isInside(key))
-      const outside = changes.find((change) => !this.#isInside(change.key) && !isCursor(change))
+      const outside = changes.find(({ key }) => !this.#isInside(key))
       if (inside === undefined || outside === undefined) continue
       const origin = inside.details?.origin ?? SINGLE_COMMAND
-      const isCertain =
-        origin !== SINGLE_COMMAND && origin === outside.details?.origin && !changes.some(isCursor)
+      const isCertain = origin !== SINGLE_COMMAND && origin === outside.details?.origin
       const keys = { inside: new Uint8Array(inside.key), outside: new Uint8Array(outside.key) }
       if (isCertain || this.#found === undefined) this.#found = { stamp, ...keys, isCertain }
       if (isCertain) return
@@ -135,9 +132,6 @@ export function describeCrossing(map: ClusterMap, crossing: Crossing): string {
     ? `the transaction of ${time} wrote ${keys}, so it would lose a part`
     : `the writes of ${time} include ${keys}; if one transaction made both, it loses a part`
 }
-
-/** Each step of a standby's copier writes the cursor. */
-const isCursor = ({ key }: WatchedChange): boolean => kindOf({ key }) === 'cursor'
 
 /** Copies the key, because a view would keep its whole reply in memory. */
 const withoutValue = (change: WatchedChange): WatchedChange => ({
