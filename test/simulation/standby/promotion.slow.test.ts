@@ -2,7 +2,6 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { CURSOR_KEY } from '../../../src/base/protocol/backup/standby.ts'
-import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { errorOf, failure } from '../../../src/base/protocol/errors.ts'
 import type { Invocation } from '../../../src/cli/result.ts'
 import type { SettingValues } from '../../../src/cli/settings.ts'
@@ -68,17 +67,17 @@ test('a job whose attempt has failed with the same error does not seem to run', 
   expect(jobs).toMatchObject([{ state: 'waiting', attempts: 2 }])
 })
 
-test('a restore of some keys does not take a copied step for one transaction', async () => {
+test('a restore of some keys does not split a transaction that was copied', async () => {
   const { source, target, copy, run } = await startPair('partial restore')
   await run(source.kv.put('in/a', 'old'))
   await copy()
   const at = await run(momentOf(target.kv))
-  await run(Promise.all([source.kv.put('in/a', 'new'), source.kv.put('out', 'new')]))
+  await run(source.kv.batch(['in/a', 'out'].map((put) => ({ put, value: 'new' }))))
   await copy()
   await run(promote(target))
-  const { doubt } = await run(restoreToMoment(target.kv, { at, prefix: 'in/' }))
-  expect(doubt).toMatchObject({ outside: utf8('out'), isCertain: false })
-  expect(await run(target.kv.getMany(['in/a', 'out']))).toEqual(['old', 'new'])
+  const restored = run(restoreToMoment(target.kv, { at, prefix: 'in/' }))
+  await expect(restored).rejects.toThrow('--split-transactions')
+  expect(await run(target.kv.getMany(['in/a', 'out']))).toEqual(['new', 'new'])
 })
 
 test('a rejoin accepts the file of its own earlier attempt, but no other', async () => {
