@@ -34,6 +34,8 @@ export interface ClusterOptions {
   readonly logs?: number
   /** The cluster's subdirectory in the directory of its owner. */
   readonly name?: string
+  /** The number in the name of each node's directory. Default: 1, 2 and so on. */
+  readonly numbers?: readonly number[]
   /** The loopback address of libp2p. Default: 127.0.0.1. */
   readonly host?: string
   readonly portsOf?: (node: number) => Ports
@@ -98,7 +100,8 @@ export class ProcessCluster {
   }
 
   directoryOf(i: number): string {
-    return join(this.#owner.directory, this.#options.name ?? '', `node-${i + 1}`)
+    const { name = '', numbers } = this.#options
+    return join(this.#owner.directory, name, `node-${numbers?.[i] ?? i + 1}`)
   }
 
   /** Bootstraps the cluster at node 0. Resolves when all nodes know a leader of each partition. */

@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
 import { makeDirectory } from '../../src/core/storage/disk/directory-sync.ts'
 import { UserError } from '../arguments.ts'
-import type { NodeProcess } from '../nodes.ts'
+import { NodeExitError, type NodeProcess } from '../nodes.ts'
 import { ProcessCluster } from '../process-cluster.ts'
 import { isRunning, openControl, stopRunning } from './control.ts'
 import { checkTopology, resolveTopology, type Topology } from './topology.ts'
@@ -17,6 +17,8 @@ import { checkTopology, resolveTopology, type Topology } from './topology.ts'
 
 const POLL_MS = 50
 const PORT_MAX = 65_535
+/** The exit code of a node that no restart can help, such as a removed one. */
+const EXIT_FOR_GOOD = 2
 
 /** The ports of node 1; the other nodes use the following ports. 0 selects free ports. */
 type FirstPorts = Readonly<Record<'httpPort' | 'p2pPort' | 'redisPort', number>>
@@ -105,16 +107,32 @@ async function run(data: string, topology: Topology, ports: FirstPorts): Promise
   process.on('SIGINT', stop)
   process.on('SIGTERM', stop)
   const control = await openControl(data, stop)
-  const cluster = clusterOf(data, topology, ports)
-  const { nodes, urls } = cluster
-  const starting = cluster.start()
+  const hasData = (number: number): boolean => existsSync(join(data, `node-${number}`))
+  const all = Array.from({ length: topology.nodes }, (_, i) => i + 1)
+  const existing = all.filter(hasData)
+  // The first node would bootstrap a new cluster if its directory had been deleted.
+  let numbers = [...new Set([...existing, ...all])]
+  let cluster = clusterOf(data, topology, ports, numbers)
+  const startWithout = async (error: unknown): Promise<ProcessCluster> => {
+    if (!(error instanceof NodeExitError) || error.exitStatus !== EXIT_FOR_GOOD) throw error
+    const i = cluster.nodes.findIndex(({ log }) => log === error.log)
+    const failed = numbers[i] ?? 0
+    numbers = numbers.filter((number) => number !== failed)
+    if (!existing.includes(failed) || !existing.includes(numbers[0] ?? 0)) throw error
+    console.log(`node ${failed} in ${cluster.directoryOf(i)} does not start: ${error.message}`)
+    await cluster.stop()
+    if (stopping) throw error
+    cluster = clusterOf(data, topology, ports, numbers)
+    return await cluster.start().catch(startWithout)
+  }
+  const starting = cluster.start().catch(startWithout)
   try {
     if ((await Promise.race([starting, stopRequest.promise])) === undefined) return 0
-    await printUsage(nodes, urls)
-    const exits = nodes.map(async (node, i) => {
+    await printUsage(cluster, numbers)
+    const exits = cluster.nodes.map(async (node, i) => {
       const exitStatus = await node.exited()
       if (!stopping)
-        console.log(`node ${i + 1} exited (${exitStatus}); the other nodes keep running`)
+        console.log(`node ${numbers[i]} exited (${exitStatus}); the other nodes keep running`)
     })
     await Promise.race([stopRequest.promise, Promise.all(exits)])
     stopping = true
@@ -134,27 +152,41 @@ async function run(data: string, topology: Topology, ports: FirstPorts): Promise
   }
 }
 
-function clusterOf(data: string, topology: Topology, ports: FirstPorts): ProcessCluster {
+function clusterOf(
+  data: string,
+  topology: Topology,
+  ports: FirstPorts,
+  numbers: readonly number[]
+): ProcessCluster {
   const environment = {
     KEYMESH_WARM_UP: process.env.KEYMESH_WARM_UP ?? 'on',
     // Fail immediately if a port is in use.
     KEYMESH_START_TIMEOUT: '0s'
   }
   const portsOf = (i: number) => {
-    const after = (first: number): number => (first === 0 ? 0 : first + i)
+    const after = (first: number): number => (first === 0 ? 0 : first + (numbers[i] ?? 1) - 1)
     return { p2p: after(ports.p2pPort), http: after(ports.httpPort), redis: after(ports.redisPort) }
   }
   const owner = { directory: data, add: (node: NodeProcess) => node }
-  return new ProcessCluster(owner, { ...topology, portsOf, environment })
+  return new ProcessCluster(owner, {
+    ...topology,
+    nodes: numbers.length,
+    numbers,
+    portsOf,
+    environment
+  })
 }
 
-async function printUsage(nodes: readonly NodeProcess[], urls: readonly string[]): Promise<void> {
+async function printUsage(
+  { nodes, urls }: ProcessCluster,
+  numbers: readonly number[]
+): Promise<void> {
   const seed = (await nodes[0]?.listening()) ?? ''
   const redisUrls = await Promise.all(nodes.map((node) => node.listening('redis')))
   const url = urls[0]
   console.log()
   nodes.forEach((node, i) => {
-    console.log(`  node ${i + 1}   ${urls[i]}   pid ${node.pid}   log ${node.logFile}`)
+    console.log(`  node ${numbers[i]}   ${urls[i]}   pid ${node.pid}   log ${node.logFile}`)
   })
   console.error(`\n  Console: ${url}/ui/`)
   console.log(`

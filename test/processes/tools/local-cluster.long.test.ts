@@ -4,7 +4,7 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import process from 'node:process'
 import { fileURLToPath } from 'node:url'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { get, NodeSandbox, put } from '../../support/processes/harness.ts'
 
 // Tests the program behind `npm run cluster`.
@@ -66,6 +66,30 @@ test('the cluster serves, stops with its parent, and keeps its topology', async 
   expect(await get(url, 'kept')).toEqual({ status: 200, text: 'value' })
   expect(await output(local('--stop', '--data', sandbox.directory))).toBe('stopped\n')
   await expect(get(url, 'kept')).rejects.toThrow()
+})
+
+test('the cluster starts without a node that was removed', { timeout: 180_000 }, async () => {
+  await using sandbox = new NodeSandbox()
+  const args = ['--replicas', '2', '--partitions', '2', '--data', sandbox.directory, ...PORTS]
+  const first = local(...args)
+  onTestFinished(() => void first.kill())
+  const url = /node 1 +(http:\S+)/.exec(await output(first, /^ready/m))?.[1] ?? ''
+  await put(url, 'kept', 'value')
+  const { node } = (await (await fetch(`${url}/v1/whoami`)).json()) as { node: string }
+  const exited = output(first, /node 1 exited/)
+  expect((await fetch(`${url}/v1/cluster/nodes/${node}`, { method: 'DELETE' })).ok).toBe(true)
+  await exited
+  first.kill()
+  await once(first, 'exit')
+
+  const second = local(...args)
+  onTestFinished(() => void second.kill())
+  const text = await output(second, /^ready/m)
+  expect(text).toMatch(/^node 1 in \S+node-1 does not start: .* was removed.*ready: 2 nodes\n$/s)
+  const third = /node 3 +(http:\S+)/.exec(text)?.[1] ?? ''
+  expect(await get(third, 'kept')).toEqual({ status: 200, text: 'value' })
+  second.kill()
+  await once(second, 'exit')
 })
 
 test('Ctrl-C during startup stops the cluster silently', async () => {
