@@ -118,6 +118,27 @@ test('keys, locks and events stay visible while nodes fail', async () => {
   }
 })
 
+test('events keep an outage that the longest-running node has missed', async () => {
+  const { cluster, inspect } = await start('outage')
+  const read = async (): Promise<string[]> => {
+    const stats = await inspect((survey) => survey.allNodes('stats', {}))
+    const { events } = await inspect((survey) => readEvents(survey, stats, 100))
+    return events.map(({ message }) => message)
+  }
+  for (const node of cluster.nodes.slice(0, 2)) node.process?.pause(12_000)
+  cluster.run(30_000)
+  expect(await read()).toEqual(
+    expect.arrayContaining([
+      'Node node1 became unreachable, as seen from node node3',
+      'Node node2 became unreachable, as seen from node node3',
+      expect.stringMatching(/^Node node1 is reachable again/)
+    ])
+  )
+  cluster.nodes[2]?.kill(false)
+  cluster.run(20_000)
+  expect((await read()).filter((text) => text === 'Node node3 became unreachable')).toHaveLength(1)
+})
+
 test.each([
   { layout: 'spread', tag: '', calls: 3 },
   { layout: 'in one partition', tag: '{a}', calls: 6 }
@@ -305,6 +326,15 @@ test('open transactions are listed with the requests that they block', async () 
     expect.objectContaining({ kind: 'put', key: 'a', partition: 6 })
   )
   expect((await slow(hidden)).filter((request) => 'key' in request)).toEqual([])
+})
+
+test('slow requests are only those of applications', async () => {
+  const { cluster, inspect, call } = await start('slow', 1, { replicas: 1, slowMs: 300 })
+  for (const { disk } of cluster.nodes) disk.syncDelayMs = 400
+  expect(requestChange(cluster, { type: 'set', settings: { movesMax: 3 } })).toBe('')
+  call({ kind: 'mutate', operation: put('a') })
+  const { requests } = await inspect((survey) => readSlowRequests(survey, 99, DISPLAY))
+  expect(requests.map(({ kind }) => kind)).toEqual(['put'])
 })
 
 test('a chosen leader stays, and a drain does what its plan has shown', async () => {

@@ -73,7 +73,7 @@ export type EventDetails =
       readonly partitions: readonly number[]
     }
 
-/** `message` is a sentence that contains the full id of `node`, if the event has one. */
+/** `message` is a sentence, in which the full id of each node follows the word "node". */
 export type ClusterEvent = EventDetails & { readonly time: number; readonly message: string }
 
 /** `GET /v1/cluster/events?limit=`, newest first. */

@@ -30,6 +30,7 @@ import type { NodeReplicas } from '../../replication/node-replicas.ts'
 import { answeredWrites, type ReplyContent } from '../../replication/replies.ts'
 import { WORK } from './partition-work.ts'
 import { RequestRecords } from './requests.ts'
+import { COUNTED_KINDS } from './traffic.ts'
 import { TransferImpact } from './transfer-impact.ts'
 
 const BURST = 10
@@ -136,7 +137,7 @@ export class RequestLog {
     if (isTimed && now - startedAt >= this.#slowMs) {
       this.#slowRequests.log('warn', 'slow request', () => {
         const fields = this.#requestFields(record, now)
-        this.records.addSlow(fields, keyOfRequest(record), now)
+        if (COUNTED_KINDS.has(kind)) this.records.addSlow(fields, keyOfRequest(record), now)
         return fields
       })
     } else if (this.#verbose) {
