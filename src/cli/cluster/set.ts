@@ -1,6 +1,6 @@
-import { formatDuration } from '../../base/platform/units.ts'
 import type { ClusterMap } from '../../base/protocol/cluster/map.ts'
 import type { ClusterView } from '../../base/protocol/cluster/view.ts'
+import { lossesOf } from '../../base/protocol/settings/losses.ts'
 import {
   type NewSettings,
   rowsOf,
@@ -8,8 +8,8 @@ import {
   settingRows
 } from '../../base/protocol/settings/table.ts'
 import { oneOf, type SettingType } from '../../base/protocol/settings/types.ts'
-import { settingOf, settingsOf } from '../../base/protocol/settings/values.ts'
-import { settingsStatus } from '../../core/placement/status/cluster-status.ts'
+import { settingsOf } from '../../base/protocol/settings/values.ts'
+import { clusterStatus, settingsStatus } from '../../core/placement/status/cluster-status.ts'
 import { candidateNodes } from '../../core/state/cluster-map/cluster.ts'
 import { InvalidOptions } from '../../node/options.ts'
 import { setJoining } from '../access/joining.ts'
@@ -30,26 +30,11 @@ export async function set(invocation: Invocation): Promise<CommandResult> {
   if (name === undefined) return settingsResult(await fetchView())
   if (name === 'joining') return setJoining(readValue(JOINING, value, 'VALUE: joining'), invocation)
   const settings = parseSetting(name, value)
-  if (isInteractive(values) && (settings.historyMs === 0 || settings.replicas === 1)) {
-    const loss = describeLoss(settings, await fetchView())
-    if (loss !== undefined && !(await confirm(`${loss}. Continue?`, signal))) return DECLINED
-  }
+  const losses = isInteractive(values) ? lossesOf(settings, clusterStatus(await fetchView())) : []
+  if (losses.length > 0 && !(await confirm(`${losses.join(' ')} Continue?`, signal)))
+    return DECLINED
   const { view } = await applyChange(invocation, () => ({ type: 'set', settings }))
   return settingsResult(view)
-}
-
-/** Returns undefined if the change deletes nothing from this cluster. */
-function describeLoss(settings: NewSettings, { map }: ClusterView): string | undefined {
-  const historyMs = settingOf(map, 'historyMs')
-  if (settings.historyMs === 0 && historyMs > 0) {
-    return (
-      `This erases the history of up to ${formatDuration(historyMs)}. No earlier change ` +
-      'can then be undone, and standbys and continuous backups stop'
-    )
-  }
-  if (settings.replicas === 1 && map.placements.some(({ members }) => members.length > 1))
-    return 'This deletes all copies of each partition but one. The loss of one disk then loses data'
-  return undefined
 }
 
 /** `subject` begins the message for an invalid value. */

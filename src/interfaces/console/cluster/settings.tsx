@@ -1,6 +1,11 @@
 import { useState } from 'preact/hooks'
 import type { ClusterStatus } from '../../../base/protocol/inspection/api.ts'
-import { type SettingRow, settingRows } from '../../../base/protocol/settings/table.ts'
+import { lossesOf } from '../../../base/protocol/settings/losses.ts'
+import {
+  type NewSettings,
+  type SettingRow,
+  settingRows
+} from '../../../base/protocol/settings/table.ts'
 import { Button, Field } from '../components/controls.tsx'
 import { type Closable, Dialog } from '../components/dialog.tsx'
 import { Notice, Problem, Section } from '../components/layout.tsx'
@@ -78,13 +83,14 @@ function SettingDialog({
   const replicas = field === 'replicas' && typeof value === 'number' ? value : undefined
   const movesData = value !== undefined && moves === 'replicas'
   const plan = usePlan(movesData ? { [field]: String(value) } : undefined)
-  const save = () =>
-    api.call('/v1/cluster', { method: 'PATCH', body: JSON.stringify({ [field]: value }) })
+  const change = { [field]: value }
+  const save = () => api.call('/v1/cluster', { method: 'PATCH', body: JSON.stringify(change) })
   return (
     <Dialog
       title="Change a setting"
       confirm={`Set to ${value === undefined ? '…' : textOf(setting, value) || 'all'}`}
       isBlocked={value === undefined || !isPlanned(plan)}
+      isDangerous={lossesOf(change, cluster).length > 0}
       onConfirm={save}
       onClose={onClose}
     >
@@ -102,7 +108,21 @@ function SettingDialog({
           )}
         </>
       )}
+      <Losses change={change} />
       {movesData && <Plan plan={plan} />}
     </Dialog>
   )
+}
+
+/** The browser does not submit the surrounding form until the user has accepted each loss. */
+export function Losses({ change }: { change: NewSettings }) {
+  const { cluster } = useSession().live
+  return (cluster ? lossesOf(change, cluster) : []).map((loss) => (
+    <Notice key={loss} tone="warn">
+      {loss}
+      <label class="below">
+        <input type="checkbox" required /> I accept this loss
+      </label>
+    </Notice>
+  ))
 }

@@ -1,12 +1,14 @@
 import { useState } from 'preact/hooks'
 import { isLocal } from '../cluster/join-command.ts'
 import { seedOf } from '../cluster/nodes.ts'
+import { Losses } from '../cluster/settings.tsx'
 import { Button, CopyButton, Field, Form, Segments } from '../components/controls.tsx'
 import { Dialog } from '../components/dialog.tsx'
 import { Notice, Scroll } from '../components/layout.tsx'
 import { UserLines } from '../components/user-text.tsx'
 import { useSession } from '../connection/session.ts'
 import {
+  fieldsOf,
   groupOf,
   type Inputs,
   missingPermission,
@@ -75,6 +77,9 @@ export function CallForm({
           <pre>
             {method} {requestOf(operation, inputs).target}
           </pre>
+          {operation.operationId === 'setCluster' && (
+            <Losses change={fieldsOf(inputs.body) ?? {}} />
+          )}
         </Dialog>
       )}
     </section>

@@ -1,5 +1,6 @@
 import type { Identity } from '../../../base/protocol/inspection/api.ts'
 import { queryString } from '../connection/api.ts'
+import { isJson } from '../text/json.ts'
 
 // The list of API calls comes from the node's OpenAPI document, so it always matches the node.
 
@@ -94,6 +95,10 @@ export function missingPermission(operation: Operation, identity: Identity): str
   const needed = group === 'Locks' ? 'lock' : method === 'GET' ? 'read' : 'write'
   return identity[needed].length > 0 ? undefined : needed
 }
+
+/** Returns undefined unless `body` is a JSON object. */
+export const fieldsOf = (body = ''): Record<string, unknown> | undefined =>
+  body.trimStart().startsWith('{') && isJson(body) ? JSON.parse(body) : undefined
 
 export function inputProblem({ parameters }: Operation, inputs: Inputs): string | undefined {
   for (const { name } of parameters.filter((parameter) => parameter.in === 'path')) {

@@ -1,6 +1,5 @@
 import { quoteArgument } from '../text/format.ts'
-import { isJson } from '../text/json.ts'
-import { type HttpRequest, type Inputs, type Operation, requestOf } from './operations.ts'
+import { fieldsOf, type HttpRequest, type Inputs, type Operation, requestOf } from './operations.ts'
 
 /**
  * The node that a generated snippet connects to. A snippet never contains the token, but reads it
@@ -15,11 +14,24 @@ export interface Target {
   readonly seed: string | undefined
 }
 
-type ClientCall = (key: string, options: string, body: string) => string | undefined
+type Options = Readonly<Record<string, unknown>>
 
-const literal = (text: string): string => JSON.stringify(text)
-const log = (method: string, ...args: string[]): string =>
-  `console.log(await kv.${method}(${args.filter(Boolean).join(', ')}))`
+/** Returns undefined if the client library would not do exactly what the HTTP request does. */
+type ClientCall = (key: string, options: Options, body: string) => string | undefined
+
+const literal = (value: unknown): string => JSON.stringify(value)
+
+function callOf(method: string, args: readonly string[], options: Options): string {
+  const fields = Object.entries(options).map(([name, value]) => `${name}: ${literal(value)}`)
+  const all = fields.length === 0 ? args : [...args, `{ ${fields.join(', ')} }`]
+  return `kv.${method}(${all.join(', ')})`
+}
+
+const log = (method: string, args: readonly string[], options: Options): string =>
+  `console.log(await ${callOf(method, args, options)})`
+
+const logEach = (item: string, method: string, options: Options): string =>
+  `for await (const ${item} of ${callOf(method, [], options)}) console.log(${item})`
 
 /** The option of the client library for each HTTP parameter, and whether its value is text. */
 const CLIENT_OPTIONS: Readonly<Record<string, readonly [name: string, isText: boolean]>> = {
@@ -37,31 +49,39 @@ const CLIENT_OPTIONS: Readonly<Record<string, readonly [name: string, isText: bo
   end: ['end', true]
 }
 
+/** `lock` is missing, because the client library releases its locks when it is closed. */
 const CLIENT_CALLS: Readonly<Record<string, ClientCall>> = {
-  get: (key, options) => log('get', key, options),
-  put: (key, options, body) => log('put', key, literal(body), options),
-  delete: (key, options) => log('delete', key, options),
-  increment: (key, options, body) =>
-    withField(body, 'by', (by) => log('increment', key, by, options)),
-  touch: (key, options, body) => withField(body, 'ttl', (ttl) => log('touch', key, ttl, options)),
-  scan: (_, options) => `for await (const entry of kv.scan(${options})) console.log(entry)`,
-  watch: (_, options) => `for await (const event of kv.watch(${options})) console.log(event)`,
-  changes: (_, options) => `for await (const batch of kv.changes(${options})) console.log(batch)`,
-  txn: (_, options, body) =>
-    isJson(body) && !body.includes('"base64"') ? log('txn', body, options) : undefined,
-  lock: (key, options, body) =>
-    isJson(body) && options === ''
-      ? `const lock = await kv.lock(${key}, ${body})\nawait lock.release()`
-      : undefined
+  get: (key, options) => log('get', [key], options),
+  put: (key, options, body) => log('put', [key, literal(body)], options),
+  delete: (key, options) => log('delete', [key], options),
+  increment: (key, options, body) => {
+    const fields = integersOf(body, ['by', 'ttl', 'min', 'max'])
+    const { by = 1, ...others } = fields ?? {}
+    return fields && log('increment', [key, literal(by)], { ...others, ...options })
+  },
+  touch: (key, options, body) => {
+    const ttl = integersOf(body, ['ttl'])?.ttl
+    return ttl === undefined ? undefined : log('touch', [key, literal(ttl)], options)
+  },
+  scan: (_, options) => logEach('entry', 'scan', options),
+  watch: (_, options) => logEach('event', 'watch', withTarget(options)),
+  changes: (_, options) => logEach('batch', 'changes', withTarget(options)),
+  // The library has other forms for bytes and locks, and compares values in another way.
+  txn: (_, options, body) => {
+    const fields = fieldsOf(body)
+    const differs = body.includes('"base64"') || /"(lock|value)":/.test(literal(fields?.if ?? []))
+    return fields && !differs ? log('txn', [body], options) : undefined
+  }
 }
 
-function withField(
-  body: string,
-  name: string,
-  write: (value: string) => string
-): string | undefined {
-  const value: unknown = isJson(body) ? JSON.parse(body)?.[name] : undefined
-  return value === undefined ? undefined : write(JSON.stringify(value))
+const withTarget = (options: Options): Options =>
+  'key' in options ? options : { prefix: '', ...options }
+
+/** Returns the fields of `body`, provided that all are integers and have one of the `names`. */
+function integersOf(body: string, names: readonly string[]): Options | undefined {
+  const fields = fieldsOf(body)
+  const fits = ([name, value]: [string, unknown]) => names.includes(name) && Number.isInteger(value)
+  return fields && Object.entries(fields).every(fits) ? fields : undefined
 }
 
 export function curlOf(
@@ -82,10 +102,7 @@ export function curlOf(
 export function typeScriptOf(operation: Operation, inputs: Inputs, target: Target): string {
   const options = clientOptions(operation, inputs)
   const write = CLIENT_CALLS[operation.operationId]
-  const call =
-    options === undefined
-      ? undefined
-      : write?.(literal(inputs.key || 'KEY'), options, inputs.body ?? '')
+  const call = options && write?.(literal(inputs.key || 'KEY'), options, inputs.body ?? '')
   if (call === undefined || target.seed === undefined)
     return fetchOf(requestOf(operation, inputs), target)
   return [
@@ -97,17 +114,18 @@ export function typeScriptOf(operation: Operation, inputs: Inputs, target: Targe
   ].join('\n')
 }
 
-function clientOptions({ parameters }: Operation, inputs: Inputs): string | undefined {
-  const fields: string[] = []
-  for (const parameter of parameters) {
-    const value = inputs[parameter.name]
-    if (!value || parameter.in === 'path') continue
-    const [name, isText] = CLIENT_OPTIONS[parameter.name] ?? []
+function clientOptions({ parameters }: Operation, inputs: Inputs): Options | undefined {
+  const options: Record<string, unknown> = {}
+  for (const { name: parameter, in: location, schema } of parameters) {
+    // The library has no default limit.
+    const value = inputs[parameter] || (parameter === 'limit' ? String(schema.default) : '')
+    if (value === '' || location === 'path') continue
+    const [name, isText] = CLIENT_OPTIONS[parameter] ?? []
     const code = isText ? literal(value) : /^"?(0|[1-9]\d*|true|false)"?$/.exec(value)?.[1]
     if (name === undefined || code === undefined) return undefined
-    fields.push(`${name}: ${code}`)
+    options[name] = JSON.parse(code)
   }
-  return fields.length === 0 ? '' : `{ ${fields.join(', ')} }`
+  return options
 }
 
 function fetchOf(
