@@ -2,7 +2,7 @@ import type { FunctionComponent } from 'preact'
 import { useEffect, useLayoutEffect, useMemo, useState } from 'preact/hooks'
 import type { Identity } from '../../base/protocol/inspection/api.ts'
 import { ClusterView } from './cluster/cluster-view.tsx'
-import { downNodes, nodeNames } from './cluster/nodes.ts'
+import { downNodes, fateOf, nodeNames } from './cluster/nodes.ts'
 import { StandbyNotice } from './cluster/standby-notice.tsx'
 import { Notice } from './components/layout.tsx'
 import {
@@ -97,7 +97,7 @@ function useConnection(connection: Connection, subscription: Subscription): Conn
 }
 
 function ConnectionNotice({ onDismiss }: { onDismiss: () => void }) {
-  const { status, problem, lostNode, identity, now, nameOf } = useSession()
+  const { status, problem, lostNode, identity, live, now, nameOf } = useSession()
   if (status === 'lost') {
     return (
       <Notice tone="warn">
@@ -110,7 +110,8 @@ function ConnectionNotice({ onDismiss }: { onDismiss: () => void }) {
       </Notice>
     )
   }
-  if (lostNode === undefined) return null
+  const fate = lostNode && fateOf(lostNode, identity, live.cluster)
+  if (!lostNode || !fate) return null
   return (
     <Notice
       tone="busy"
@@ -120,15 +121,17 @@ function ConnectionNotice({ onDismiss }: { onDismiss: () => void }) {
         </button>
       }
     >
-      <b>{nameOf(lostNode)} stopped responding.</b> This page continues through{' '}
-      {nameOf(identity.node)}.
+      <b>
+        {nameOf(lostNode)} {fate}.
+      </b>{' '}
+      This page continues through {nameOf(identity.node)}.
     </Notice>
   )
 }
 
 /**
- * A page cannot continue through a node whose certificate the browser does not trust, or after its
- * own node was removed. The user can still open the console there.
+ * A page cannot continue through a node whose certificate the browser does not trust. The user can
+ * still open the console there.
  */
 function OtherConsoles() {
   const { identity, api } = useSession()

@@ -25,7 +25,8 @@ export function useBrowser(): (url: string) => Promise<Page> {
     page.on('pageerror', ({ message }) => errors.push(message))
     page.on('console', (message) => {
       // A failover may try a node that joined after the policy was sent.
-      if (/^(?!.*whoami).*Content Security Policy/.test(message.text())) errors.push(message.text())
+      if (/^(?!.*(whoami|\/ui\/')).*Content Security Policy/.test(message.text()))
+        errors.push(message.text())
     })
     onTestFinished(async () => {
       await page.close()

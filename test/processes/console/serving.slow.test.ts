@@ -57,6 +57,17 @@ test('the policy allows only own files and connections to members', async () => 
   )
 })
 
+test.each([
+  [REMOVED, 410],
+  [MEMBER, 200],
+  ['http://other.test:8103', 200]
+])('only the page of a removed node is told so: %s', async (origin, status) => {
+  const response = await fetch(`${await serve()}/ui/`, { method: 'HEAD', headers: { origin } })
+  expect(response.status).toBe(status)
+  if (origin !== MEMBER)
+    expect(response.headers.has('access-control-allow-origin')).toBe(origin === REMOVED)
+})
+
 test('a node without a token does not serve the page under a foreign name', async () => {
   const url = `${await serve()}/ui/`
   const response = await new Promise<IncomingMessage>((resolve) =>

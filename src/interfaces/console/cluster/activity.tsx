@@ -4,9 +4,10 @@ import { Problem, Section, Time } from '../components/layout.tsx'
 import { ShortKey } from '../components/user-text.tsx'
 import { useSession } from '../connection/session.ts'
 import { fromJson } from '../text/bytes.ts'
-import { latency, percent, sentence } from '../text/format.ts'
+import { latency, list, percent, sentence } from '../text/format.ts'
 
 const SLOW_REQUESTS_MAX = 12
+const NODE_ID = /(?<=\bnode )\w+/gi
 const ALARMS: readonly ClusterEvent['type'][] = ['node-unreachable', 'leaders-lost']
 const PHASES = [
   ['turnMs', 'in a queue'],
@@ -16,10 +17,6 @@ const PHASES = [
 
 export function Events({ limit }: { limit: number }) {
   const { live, failures, nameOf } = useSession()
-  const describe = (event: ClusterEvent): string =>
-    sentence(
-      'node' in event ? event.message.replace(event.node, nameOf(event.node)) : event.message
-    )
   return (
     <Section title="Events">
       <Problem message={failures.events} />
@@ -29,7 +26,7 @@ export function Events({ limit }: { limit: number }) {
             <Time time={event.time} />
             <span>
               {ALARMS.includes(event.type) && <Icon name="bad" />}
-              {describe(event)}
+              {sentence(event.message.replace(NODE_ID, nameOf))}
             </span>
           </li>
         ))}
@@ -44,6 +41,7 @@ export function SlowRequests() {
   return (
     <Section title="Slow requests">
       <Problem message={failures.slow} />
+      <MissingNodes report={live.slow} />
       {requests?.length === 0 && (
         <p class="aside">
           No request has exceeded <code>--slow-ms</code>.
@@ -66,6 +64,18 @@ export function SlowRequests() {
       </ol>
     </Section>
   )
+}
+
+/** Each node keeps its own figures, so a report lacks those of the nodes that did not answer. */
+export function MissingNodes({
+  report
+}: {
+  report: { unreachable: readonly string[] } | undefined
+}) {
+  const { nameOf } = useSession()
+  const names = report?.unreachable.map(nameOf) ?? []
+  if (names.length === 0) return null
+  return <p class="aside">The figures of {list(names)} are missing.</p>
 }
 
 function mainPhase(request: SlowRequest): string {

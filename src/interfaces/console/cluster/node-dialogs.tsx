@@ -2,6 +2,7 @@ import type { NodeStatus } from '../../../base/protocol/inspection/api.ts'
 import { Command } from '../components/controls.tsx'
 import { type Closable, Dialog } from '../components/dialog.tsx'
 import { useSession } from '../connection/session.ts'
+import { isLocal } from './join-command.ts'
 import { seedOf } from './nodes.ts'
 import { isPlanned, Plan, usePlan } from './plan.tsx'
 
@@ -58,6 +59,12 @@ export function RestartDialog({ node, onClose }: Closable & { node: NodeStatus }
         data directory. With systemd:
       </p>
       <Command text={'journalctl -u keymesh -n 50\nsystemctl restart keymesh'} />
+      {isLocal(node) && (
+        <>
+          <p>If you started it in a terminal, repeat that command. In a clone of KeyMesh:</p>
+          <Command text={'npm run cluster -- --stop\nnpm run cluster'} />
+        </>
+      )}
       <p>If its machine or its data is gone, add a new node, and then remove this one.</p>
     </Dialog>
   )

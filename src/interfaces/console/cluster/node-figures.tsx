@@ -5,6 +5,8 @@ import type {
   NodeStatus
 } from '../../../base/protocol/inspection/api.ts'
 import { UserText } from '../components/user-text.tsx'
+import { useSession } from '../connection/session.ts'
+import { duration } from '../text/format.ts'
 
 const PORTS: Readonly<Record<string, string>> = {
   http: 'HTTP',
@@ -27,7 +29,8 @@ export function dataSizes(
 }
 
 /** Only a node that answers reports its Redis and S3 ports. */
-export function Addresses({ node, stats }: { node: NodeStatus; stats: NodeStats | undefined }) {
+export function NodeDetails({ node, stats }: { node: NodeStatus; stats: NodeStats | undefined }) {
+  const { now } = useSession()
   const urls = Object.entries(stats?.urls ?? (node.http ? { http: node.http } : {}))
   const addresses = [
     ...urls.map(([name, url]) => [PORTS[name] ?? name, url] as const),
@@ -43,6 +46,11 @@ export function Addresses({ node, stats }: { node: NodeStatus; stats: NodeStats 
           </code>
         </li>
       ))}
+      {stats && (
+        <li>
+          Version {stats.release}, running for {duration(now - stats.startedAt, 1)}
+        </li>
+      )}
     </ul>
   )
 }

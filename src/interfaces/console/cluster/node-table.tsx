@@ -10,7 +10,7 @@ import { count, duration, percent, plural, rate, size } from '../text/format.ts'
 import { AddNodeDialog } from './add-node.tsx'
 import { LeaderDialog } from './leader-dialog.tsx'
 import { type NodeAction, NodeDialog, RestartDialog } from './node-dialogs.tsx'
-import { Addresses, dataSizes } from './node-figures.tsx'
+import { dataSizes, NodeDetails } from './node-figures.tsx'
 import { shortId, sortedMembers, stateOf } from './nodes.ts'
 
 type OpenDialog =
@@ -30,8 +30,6 @@ const COLUMNS = {
   Memory: 'number',
   Data: 'number',
   Disk: '',
-  Version: '',
-  Uptime: '',
   Actions: 'number'
 }
 
@@ -146,13 +144,11 @@ function Row({
             '–'
           )}
         </td>
-        <td data-name="Version">{stats?.release ?? '–'}</td>
-        <td data-name="Uptime">{stats ? duration(now - stats.startedAt, 1) : '–'}</td>
         <td class="number acts">{children}</td>
       </tr>
       <tr class="addresses">
         <td colSpan={Object.keys(COLUMNS).length}>
-          <Addresses node={node} stats={stats} />
+          <NodeDetails node={node} stats={stats} />
         </td>
       </tr>
     </>

@@ -32,7 +32,9 @@ export function seedOf({ addresses }: Pick<NodeStatus, 'addresses'>): string {
  */
 export function nodeNames(cluster: ClusterStatus | undefined, identity?: Identity): NameOf {
   const endpoints = identity?.endpoints.map(({ node, http }) => ({ id: node, http, addresses: [] }))
-  const nodes = cluster === undefined ? (endpoints ?? []) : membersOf(cluster)
+  const nodes = cluster === undefined ? (endpoints ?? []) : cluster.nodes
+  // A removed node keeps its name, unless a member now has the same.
+  const isRival = nodes.map((node) => !('state' in node && node.state === 'removed'))
   const hosts = nodes.map((node) => {
     const [, protocol = '', host = ''] = seedOf(node).split('/')
     return protocol.startsWith('dns') ? host.replace(/\..*/, '') : host.replace(/^127\..*/, '')
@@ -43,11 +45,22 @@ export function nodeNames(cluster: ClusterStatus | undefined, identity?: Identit
     return port === undefined ? '' : `${hosts[i] || host}:${port}`
   })
   const unique = (names: string[], i: number): string | undefined =>
-    names.filter((name) => name === names[i]).length === 1 ? names[i] : undefined
+    names.some((name, j) => name === names[i] && j !== i && isRival[j]) ? undefined : names[i]
   const names = new Map(
     nodes.map(({ id }, i) => [id, unique(hosts, i) || unique(authorities, i) || unique(peers, i)])
   )
   return (id) => names.get(id) || shortId(id)
+}
+
+/** Says why a page has left the node `id`. Returns undefined once that node is up again. */
+export function fateOf(
+  id: string,
+  identity: Identity,
+  cluster?: ClusterStatus
+): string | undefined {
+  if (!identity.endpoints.some(({ node }) => node === id)) return 'was removed from the cluster'
+  const isUp = cluster?.nodes.some((node) => node.id === id && node.reachable)
+  return isUp ? undefined : 'stopped responding'
 }
 
 export function stateOf(node: NodeStatus): { tone: 'ok' | 'warn' | 'bad' | 'busy'; label: string } {

@@ -3,7 +3,8 @@ import { Table } from '../components/table.tsx'
 import { ShortKey } from '../components/user-text.tsx'
 import { useSession } from '../connection/session.ts'
 import { fromJson } from '../text/bytes.ts'
-import { count, plural } from '../text/format.ts'
+import { count } from '../text/format.ts'
+import { MissingNodes } from './activity.tsx'
 
 const ROWS_MAX = 10
 const USER_COLUMNS = { User: '', Requests: 'number', Denied: 'number', Limited: 'number' }
@@ -11,8 +12,7 @@ const KEY_COLUMNS = { Key: '', 'Requests per minute': 'number' }
 
 export function Usage() {
   const { live, failures } = useSession()
-  const { users = [], keys = [], unreachable = [] } = live.usage ?? {}
-  const missing = unreachable.length > 0 && ` ${plural(unreachable.length, 'node')} not counted.`
+  const { users = [], keys = [] } = live.usage ?? {}
   return (
     <div class="thirds">
       <Section title="Busiest users">
@@ -29,7 +29,8 @@ export function Usage() {
             ))}
           </Table>
         )}
-        <p class="aside">Since each node started, if the cluster has users.{missing}</p>
+        <p class="aside">Since each node started, if the cluster has users.</p>
+        <MissingNodes report={live.usage} />
       </Section>
       <Section title="Busiest keys">
         {keys.length > 0 && (

@@ -26,7 +26,7 @@ export interface ConnectionState {
   readonly problem: string
   readonly api: Api
   /** The id of the previous node, if the page has failed over to another one. */
-  readonly lostNode: string | undefined
+  readonly lostNode?: string | undefined
   /**
    * The node's time at its last heartbeat. The browser's clock is not used, because it may be
    * wrong.
@@ -69,14 +69,15 @@ export class Connection {
   onChange = (): void => {}
   /** The URL of the node that served the page. */
   readonly #home: string
+  #homeNode: string | undefined
   #token: string
   #subscription: Subscription = { topics: [] }
   #running = new AbortController()
 
-  constructor(home: string, token: string) {
+  constructor(home: string, token: string, lostNode?: string) {
     this.#home = home
     this.#token = token
-    this.state = initialState(new Api(home, token))
+    this.state = { ...initialState(new Api(home, token)), lostNode }
   }
 
   subscribe(subscription: Subscription): void {
@@ -145,12 +146,29 @@ export class Connection {
         const problem = api.hasToken ? source + errorMessage(error) : ''
         return this.#update({ ...initialState(api), status: 'signed-out', problem })
       }
+      if (api.url !== this.#home) void this.#moveIfRemoved(api.url, stopped)
       // Try the next node, unless the stream was working: a proxy may just have closed it for its
       // age.
       if (this.state.status !== 'live') api = new Api(this.#nextUrl(api.url), this.#token)
       this.#update({ status: 'lost', problem: errorMessage(error) })
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
     }
+  }
+
+  /**
+   * Nodes accept no calls from the page of a removed node, and answer its request for their own
+   * console with 410. The browser then opens that console.
+   */
+  async #moveIfRemoved(url: string, stopped: AbortSignal): Promise<void> {
+    const signal = AbortSignal.any([stopped, AbortSignal.timeout(SILENCE_MS_MAX)])
+    const isRemoved = await fetch(`${url}/ui/`, { method: 'HEAD', cache: 'no-store', signal }).then(
+      ({ status }) => status === 410,
+      () => false
+    )
+    if (!isRemoved) return
+    this.pause()
+    this.#update({ problem: 'the node that served this page was removed from the cluster' })
+    location.assign(`${url}/ui/?from=${this.#homeNode}${location.hash}`)
   }
 
   /** Runs until the stream fails. */
@@ -191,6 +209,7 @@ export class Connection {
   #onConnected(api: Api, whoami: Identity): void {
     const { live, lostNode, status } = this.state
     const previous = live.whoami?.node
+    this.#homeNode ??= whoami.node
     // Where nodes share an address, as with `--processes`, any new stream may reach another node.
     const hasMoved = status === 'lost' && previous !== whoami.node
     this.#update({
@@ -217,7 +236,6 @@ function initialState(api: Api): ConnectionState {
     status: 'connecting',
     problem: '',
     api,
-    lostNode: undefined,
     now: Date.now(),
     live: {},
     failures: {},

@@ -5,6 +5,7 @@ import { type Closable, Dialog } from '../components/dialog.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Detail, Facts, Notice, Problem } from '../components/layout.tsx'
 import { Key, UserText } from '../components/user-text.tsx'
+import { hasCode } from '../connection/api.ts'
 import { isAllowed, useSession } from '../connection/session.ts'
 import { BASE64URL } from '../keys/records.ts'
 import {
@@ -107,6 +108,13 @@ function ReleaseDialog({ name, lock, onClose }: Closable & { name: ByteString; l
   if (holder === undefined) return null
   const owner = <UserText text={ownerOf(holder)} />
   const query = { ...BASE64URL, token: holder.token }
+  const release = () =>
+    api
+      .call(`/v1/locks/${toBase64url(name)}`, { method: 'DELETE', query })
+      .then(reloadLocks, (cause) => {
+        if (!hasCode(cause, 'lock_lost')) throw cause
+        throw new Error('this holder no longer has the lock', { cause })
+      })
   const choices = holders.map(
     (party, i) =>
       [`${i}`, `${escapeBytes(encodeText(ownerOf(party)))}, token ${party.token}`] as const
@@ -120,9 +128,7 @@ function ReleaseDialog({ name, lock, onClose }: Closable & { name: ByteString; l
       }
       confirm="Release the lock"
       isDangerous
-      onConfirm={() =>
-        api.call(`/v1/locks/${toBase64url(name)}`, { method: 'DELETE', query }).then(reloadLocks)
-      }
+      onConfirm={release}
       onClose={onClose}
     >
       {holders.length > 1 && (

@@ -42,6 +42,7 @@ export function locksSubscription(parameters: Parameters): Subscription {
 export function LocksView({ parameters }: { parameters: Parameters }) {
   const { live, failures, identity } = useSession()
   const { prefix = '', key, sort } = parameters
+  const prefixes = prefixesOf(identity, 'lock')
   const missing = live.locks?.missingPartitions ?? 0
   return (
     <>
@@ -54,7 +55,7 @@ export function LocksView({ parameters }: { parameters: Parameters }) {
         />
       </header>
       <Problem message={failures.locks} />
-      {!prefixesOf(identity, 'lock').includes('') && (
+      {prefixes.length > 0 && !prefixes.includes('') && (
         <Notice tone="locks">Only the locks that your roles let you use are listed.</Notice>
       )}
       {missing > 0 && (
@@ -77,6 +78,7 @@ export function LocksView({ parameters }: { parameters: Parameters }) {
 }
 
 function Locks({ page, parameters }: { page: LockList; parameters: Parameters }) {
+  const prefixes = prefixesOf(useSession().identity, 'lock')
   const { sort, offset } = positionOf(parameters)
   const open = (position: object): void => {
     location.assign(linkTo('locks', { ...parameters, ...position }))
@@ -84,12 +86,21 @@ function Locks({ page, parameters }: { page: LockList; parameters: Parameters })
   }
   const hasNext = offset + PAGE_LOCKS < page.held && offset < LOCK_OFFSET_MAX
   const shown = page.locks.length
+  if (prefixes.length === 0) return <Empty title="Your roles let you see no lock" />
   if (page.held === 0) {
     if (parameters.prefix) return <Empty title="No held lock starts with this prefix" />
+    if (!prefixes.includes('')) return <Empty title="None of the locks that you may see is held" />
     return (
       <Empty title="No lock is held">
         <p>To try one, run this in a terminal:</p>
         <Command text="npx keymesh lock report -- sleep 60" />
+      </Empty>
+    )
+  }
+  if (offset >= page.held) {
+    return (
+      <Empty title="The list ends before this page">
+        <a href={linkTo('locks', { ...parameters, offset: '' })}>Go to the first page</a>
       </Empty>
     )
   }

@@ -10,5 +10,11 @@ export function axisTop(max: number): number {
 const COMPACT = new Intl.NumberFormat('en', { notation: 'compact' })
 
 /** Returns for example `0.5`, `400` or `20 k`. */
-export const tickText = (value: number): string =>
+const tickText = (value: number): string =>
   COMPACT.format(value).replace('K', 'k').replace(/[a-z]/i, '\u00a0$&')
+
+/** The labels of the top, the middle and the bottom of an axis. Only the first has the unit. */
+export function axisLabels(top: number, unit?: string): string[] {
+  if (unit === 'ms' && top >= 1_000) return axisLabels(top / 1_000, 's')
+  return [tickText(top) + (unit ? ` ${unit}` : ''), tickText(top / 2), '0']
+}

@@ -1,10 +1,11 @@
 import { useState } from 'preact/hooks'
 import type { Rates } from '../../../base/protocol/inspection/api.ts'
+import { MissingNodes } from '../cluster/activity.tsx'
 import { Segments } from '../components/controls.tsx'
 import { Section } from '../components/layout.tsx'
 import { type Session, useSession } from '../connection/session.ts'
 import { clock, latency, rate } from '../text/format.ts'
-import { axisTop, tickText } from './axis.ts'
+import { axisLabels, axisTop } from './axis.ts'
 import { pointerShare } from './pointer.ts'
 
 interface ChartSpec {
@@ -24,7 +25,7 @@ const CHARTS: readonly ChartSpec[] = [
   { title: 'Reads/s', lines: ['reads'], format: rate },
   { title: 'Writes/s', lines: ['writes'], format: rate },
   { title: 'Transactions/s', lines: ['transactions'], format: rate },
-  { title: 'Latency p50, p99', lines: ['p50Ms', 'p99Ms'], format: latency, unit: ' ms' },
+  { title: 'Latency p50, p99', lines: ['p50Ms', 'p99Ms'], format: latency, unit: 'ms' },
   { title: 'Errors/s', lines: ['errors'], format: rate }
 ]
 
@@ -66,6 +67,7 @@ export function Charts() {
           <Chart spec={spec} series={series} point={point} onPoint={setPoint} />
         ))}
       </div>
+      <MissingNodes report={session.live.stats} />
     </Section>
   )
 }
@@ -126,11 +128,8 @@ function Plot({
   return (
     <div class="plot" aria-hidden="true">
       <p class="axis-y">
-        {[top, top / 2, 0].map((value) => (
-          <span>
-            {tickText(value)}
-            {value === top && unit}
-          </span>
+        {axisLabels(top, unit).map((label) => (
+          <span>{label}</span>
         ))}
       </p>
       <svg

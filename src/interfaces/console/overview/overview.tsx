@@ -1,5 +1,5 @@
 import type { ClusterStatus } from '../../../base/protocol/inspection/api.ts'
-import { Events } from '../cluster/activity.tsx'
+import { Events, MissingNodes } from '../cluster/activity.tsx'
 import { NoClusterStatus } from '../cluster/cluster-view.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Notice, Problem, Section } from '../components/layout.tsx'
@@ -62,8 +62,11 @@ function ErrorCodes() {
   const { history } = useSession().live
   const codes = Object.entries(history?.errorCodes ?? {}).sort(([, a], [, b]) => b - a)
   return (
-    <Section title="Errors by code" note="last hour">
-      {history && codes.length === 0 && <p class="aside">No request has failed.</p>}
+    <Section title="Errors by code" note="last hour, or since a node started">
+      <MissingNodes report={history} />
+      {history?.unreachable.length === 0 && codes.length === 0 && (
+        <p class="aside">No request has failed.</p>
+      )}
       <table class="list">
         <tbody>
           {codes.map(([code, failed]) => (

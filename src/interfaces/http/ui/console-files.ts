@@ -63,6 +63,11 @@ export function serveConsole(origins: ConsoleOrigins, host: string): Handler {
     // Pass a fixed `sec-fetch-site` to check only the host: other sites may link to the console.
     const refusal = checkHost({ host: headers.host, 'sec-fetch-site': 'none' }, url)
     if (refusal !== undefined && !origins.requiresToken) return sendError(reply, refusal)
+    // The page of a removed node may read nothing but this status, which makes it move here.
+    if (headers.origin !== undefined && origins.isRemoved(headers.origin)) {
+      reply.headers({ 'access-control-allow-origin': headers.origin, 'cache-control': 'no-store' })
+      return reply.code(410).send()
+    }
     const [name, type = ''] = FILES.get(pathOf(url)) ?? []
     // Redirect to a relative URL, which also works if a proxy adds a path prefix.
     if (name === undefined) return reply.code(302).header('location', 'ui/').send()

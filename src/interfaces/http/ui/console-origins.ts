@@ -19,22 +19,36 @@ export class ConsoleOrigins {
   }
 
   members(): URL[] {
-    const nodes = this.#backend().map()?.nodes ?? []
-    return nodes.flatMap(({ state, http }) => (state === 'removed' ? [] : (URL.parse(http) ?? [])))
+    return this.#urls((state) => state !== 'removed')
   }
 
   hasHost(name: string): boolean {
     return this.members().some(({ hostname }) => hostname === name)
   }
 
-  /**
-   * Whether `origin` is a node of this cluster. If a token is required, any host name matches,
-   * since nodes may have aliases. That is safe: browsers never add a bearer token on their own.
-   */
+  /** Whether `origin` is a node of this cluster. */
   includes(origin: string): boolean {
+    return this.#matches(origin, this.members())
+  }
+
+  isRemoved(origin: string): boolean {
+    const removed = this.#urls((state) => state === 'removed')
+    return this.#matches(origin, removed) && !this.includes(origin)
+  }
+
+  #urls(hasState: (state: string) => boolean): URL[] {
+    const nodes = this.#backend().map()?.nodes ?? []
+    return nodes.flatMap(({ state, http }) => (hasState(state) ? (URL.parse(http) ?? []) : []))
+  }
+
+  /**
+   * If a token is required, any host name matches, since nodes may have aliases. That is safe:
+   * browsers never add a bearer token on their own.
+   */
+  #matches(origin: string, urls: readonly URL[]): boolean {
     const page = URL.parse(origin)
     if (page === null) return false
-    return this.members().some(({ protocol, hostname, port }) => {
+    return urls.some(({ protocol, hostname, port }) => {
       if (protocol !== page.protocol || port !== page.port) return false
       const isAlias = page.hostname === 'localhost' && isLoopback(hostname)
       return hostname === page.hostname || isAlias || this.requiresToken

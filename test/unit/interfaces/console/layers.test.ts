@@ -1,10 +1,13 @@
 import { expect, test } from 'vitest'
-import { axisTop, tickText } from '../../../../src/interfaces/console/overview/axis.ts'
+import { axisLabels, axisTop } from '../../../../src/interfaces/console/overview/axis.ts'
 import { cellOf, cellText, columnsOf } from '../../../../src/interfaces/console/tables/cells.ts'
 
 test('an axis ends at a round number that is not below the values', () => {
   expect([0, 1.1, 45, 1_000, 8_001].map(axisTop)).toEqual([1, 2, 60, 1_000, 10_000])
-  expect([0.5, 400, 30_000, 1e6].map(tickText)).toEqual(['0.5', '400', '30\u00a0k', '1\u00a0M'])
+  expect(axisLabels(1)).toEqual(['1', '0.5', '0'])
+  expect(axisLabels(1e6)).toEqual(['1\u00a0M', '500\u00a0k', '0'])
+  expect(axisLabels(400, 'ms')).toEqual(['400 ms', '200', '0'])
+  expect(axisLabels(4_000, 'ms')).toEqual(['4 s', '2', '0'])
 })
 
 test('the columns are the key, the declared ones, and then those of the rows', () => {

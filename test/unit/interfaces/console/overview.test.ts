@@ -1,6 +1,10 @@
 import { expect, test } from 'vitest'
-import type { ClusterStatus, NodeStatus } from '../../../../src/base/protocol/inspection/api.ts'
-import { nodeNames } from '../../../../src/interfaces/console/cluster/nodes.ts'
+import type {
+  ClusterStatus,
+  Identity,
+  NodeStatus
+} from '../../../../src/base/protocol/inspection/api.ts'
+import { fateOf, nodeNames } from '../../../../src/interfaces/console/cluster/nodes.ts'
 import { healthOf } from '../../../../src/interfaces/console/overview/health.ts'
 import {
   cellOf,
@@ -58,6 +62,21 @@ test('a cluster whose nodes all run shows its other problems', () => {
   const warnings = [{ type: 'slow-disk', node: 'n1', reason: 'n1 is slow', remedy: '' }] as const
   expect(headline({ health: 'healthy', warnings })).toBe('node-1 is slow.')
   expect(headline({})).toBe('replicas are missing.')
+})
+
+test('a removed node keeps its name until a member takes it', () => {
+  const cluster = sampleCluster(2, 4)
+  const [first, second] = cluster.nodes as [NodeStatus, NodeStatus]
+  const namesWith = (member: NodeStatus) =>
+    ['n0', 'n1'].map(nodeNames({ ...cluster, nodes: [{ ...first, state: 'removed' }, member] }))
+  expect(namesWith(second)).toEqual(['node-0', 'node-1'])
+  expect(namesWith({ ...first, id: 'n1' })).toEqual(['n0', 'node-0'])
+})
+
+test('the notice about a lost node ends when that node is up again', () => {
+  const identity = { endpoints: [{ node: 'n0' }, { node: 'n1' }] } as unknown as Identity
+  const fates = ['n0', 'n1', 'n9'].map((id) => fateOf(id, identity, sampleCluster(3, 4, ['n1'])))
+  expect(fates).toEqual([undefined, 'stopped responding', 'was removed from the cluster'])
 })
 
 test('a failure moves no column, and a cell for several replicas shows the worst', () => {
