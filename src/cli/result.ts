@@ -74,10 +74,10 @@ export function toCommandFailure(error: unknown): CommandFailure | undefined {
   const revision = 'revision' in error ? { revision: error.revision } : {}
   const id = 'id' in error ? { id: error.id } : {}
   const counter =
-    error instanceof OutOfBoundsError
-      ? { key: error.key.toWellFormed(), value: error.value, expiresIn: error.expiresIn }
-      : {}
-  const json = { error: { code, message, outcome, retryable, ...revision, ...counter, ...id } }
+    error instanceof OutOfBoundsError ? { value: error.value, expiresIn: error.expiresIn } : {}
+  const key = error.key === undefined ? {} : { key: error.key.toWellFormed() }
+  const details = { ...revision, ...key, ...counter, ...id }
+  const json = { error: { code, message, outcome, retryable, ...details } }
   return { exitCode: exitCodeOf(error), message: `${message} (${code})`, json }
 }
 

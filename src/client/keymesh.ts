@@ -1,4 +1,4 @@
-import { throwWithCallers } from './calls/callers.ts'
+import { withCallers } from './calls/callers.ts'
 import '../base/platform/async-dispose.ts'
 import { freeBufferOf } from '../base/platform/large-buffers.ts'
 import { shareClasses } from '../base/platform/package-copies.ts'
@@ -10,11 +10,12 @@ import {
   ConflictError,
   errorOf,
   failure,
+  failureAt,
   invalid,
   UndecodableError
 } from '../base/protocol/errors.ts'
 import { type DataOperation, keepsTtl } from '../base/protocol/keys/operation.ts'
-import { outOfBounds } from '../base/protocol/keys/out-of-bounds.ts'
+import { outOfBounds, refusedIncrement } from '../base/protocol/keys/out-of-bounds.ts'
 import type { ReadRecord } from '../base/protocol/reads/read.ts'
 import type {
   Check,
@@ -281,7 +282,6 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const checked = this.#checkOptions(options, INCREMENT_OPTIONS)
     const increment = checkIncrement(this.#namespace.fullKey(key), by, options ?? {})
     const result = await this.#mutate({ ...increment, ...condition(checked) }, checked)
-    if (result.type === 'out-of-bounds') throw errorOf(outOfBounds({ ...result, increment }))
     if (result.type !== 'counted') throw unexpectedReply(result.type)
     return countedOf(result)
   }
@@ -339,11 +339,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       throw invalid('the first argument of transaction() must be a function')
     const callback = (attempt: Attempt) => run(new TxView(attempt, this.#namespace))
     const parent = enclosingAttempt(this.#context)
-    if (parent)
-      return await runNested(parent, callback, { signal, timeout }).catch(throwWithCallers)
+    const rethrow = (error: unknown) => this.#namespace.rethrow(withCallers(error))
+    if (parent) return await runNested(parent, callback, { signal, timeout }).catch(rethrow)
     const shared = { signal, allowsLowDisk, isPatient: timeout === undefined }
     const start = (timeoutMs: number): Promise<R> =>
-      runCallback(this.#context, callback, { ...shared, timeoutMs }).catch(throwWithCallers)
+      runCallback(this.#context, callback, { ...shared, timeoutMs }).catch(rethrow)
     const limits = { ...this.#limitsOf(checked, CALLBACK_TIMEOUT_MS), queues: true }
     return await this.#client.pending.track(() =>
       runAdmitted(this.#context.window, limits, signal, start)
@@ -494,13 +494,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   /** Sends a write, and throws if the state machine rejected it. */
   async #mutate(operation: DataOperation, checked: CheckedOptions): Promise<KeyResult> {
     refuseInTransaction(this.#context, operation.type)
-    const { result } = await this.#sendWrite(operation, checked)
-    if (result.type === 'conflict') throw new ConflictError(result.revision, checked.ifRevision)
-    if (result.type === 'not-a-number') {
-      throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
+    try {
+      return acceptedResult(operation, (await this.#sendWrite(operation, checked)).result)
+    } catch (error) {
+      return this.#namespace.rethrow(error)
     }
-    if (result.type === 'refused') throw invalid(result.reason)
-    return result
   }
 
   #sendWrite(operation: DataOperation, checked: CheckedOptions): Promise<{ result: KeyResult }> {
@@ -548,7 +546,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const limits = this.#limitsOf(checked)
     return toPromise(checked.signal, (done: (outcome: TransactionOutcome) => void) =>
       this.#writes.transact(request, limits, done)
-    )
+    ).catch(this.#namespace.rethrow)
   }
 
   #call<Kind extends CallKind>(
@@ -579,6 +577,21 @@ traceCalls(KeyMeshClient.prototype, {
 function onlyReadsKeys({ if: checks, steps, otherwise }: TransactionRequest): boolean {
   const isRead = [...steps, ...otherwise].every(({ type }) => type === 'get')
   return isRead && checks.every(({ type }) => type !== 'lock')
+}
+
+function acceptedResult(operation: DataOperation, result: KeyResult): KeyResult {
+  switch (result.type) {
+    case 'conflict':
+      throw new ConflictError(result.revision, operation.ifRevision, undefined, operation.key)
+    case 'not-a-number':
+      throw errorOf(failureAt(operation.key, 'not_a_number'))
+    case 'out-of-bounds':
+      throw errorOf(outOfBounds(refusedIncrement(operation, result)))
+    case 'refused':
+      throw invalid(result.reason)
+    default:
+      return result
+  }
 }
 
 function writtenOf(result: KeyResult): Written {

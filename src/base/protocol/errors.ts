@@ -1,6 +1,9 @@
 import { isError } from '../platform/errors.ts'
 import { shareClasses } from '../platform/package-copies.ts'
 import { extendStackLimit, setStackLimit } from '../platform/stacks.ts'
+import { startsWith } from './bytes.ts'
+import { losslessText } from './encoding/lossless-text.ts'
+
 /**
  * `not_applied`: the request changed nothing and never will. `unknown`: it may have been applied,
  * or may still be.
@@ -121,12 +124,14 @@ export interface Failure {
   readonly outcome: Outcome
   /** With `unknown_outcome`: the message without its advice, if it has any. */
   readonly problem?: string
+  /** The full key or lock name that has caused it. Only ever one that the request has named. */
+  readonly key?: Uint8Array | undefined
   /** With `conflict`: the current revision of the key, or 0 if it does not exist. */
   readonly revision?: number
   /** With `locked`: the holder of the lock, and when it acquired the lock (Unix ms). */
   readonly holder?: { readonly owner: string; readonly since: number }
-  /** With `out_of_bounds`: the full key, and the counter without the increment. */
-  readonly counter?: { readonly key: string; readonly value: number; readonly expiresIn?: number }
+  /** With `out_of_bounds`: the counter without the increment. */
+  readonly counter?: { readonly value: number; readonly expiresIn?: number }
   /** With `overloaded`: how long to wait before a retry. */
   readonly retryAfterMs?: number
   /** With `unavailable`: the cluster is a standby. */
@@ -162,6 +167,8 @@ export function isRetryable(failed: Failure): boolean {
   return failed.outcome === 'not_applied' && CODES[failed.code].retryable
 }
 
+const FULL_KEYS = new WeakMap<object, Uint8Array>()
+
 /** The base class of the errors that KeyMesh calls throw. */
 export class KeyMeshError extends Error {
   /** The name of the class. */
@@ -172,6 +179,8 @@ export class KeyMeshError extends Error {
   readonly outcome: Outcome
   /** A retry may succeed and cannot apply the call twice. */
   readonly retryable: boolean
+  /** The key or lock that has caused the error. */
+  declare readonly key?: string
 
   constructor(failed: Failure, options?: ErrorOptions) {
     const limit = extendStackLimit()
@@ -180,7 +189,17 @@ export class KeyMeshError extends Error {
     this.code = failed.code
     this.outcome = failed.outcome
     this.retryable = isRetryable(failed)
+    if (failed.key === undefined) return
+    this.key = losslessText(failed.key)
+    FULL_KEYS.set(this, failed.key)
   }
+}
+
+/** Makes the `key` of an error relative to `prefix`, if the key has it. Returns the same error. */
+export function relativeTo(prefix: Uint8Array, error: unknown): unknown {
+  const key = FULL_KEYS.get(error as object)
+  if (key === undefined || !startsWith(key, prefix)) return error
+  return Object.assign(error as object, { key: losslessText(key.subarray(prefix.length)) })
 }
 
 /** The key did not match `ifRevision` or a condition of `tx.check`. Nothing was written. */
@@ -190,12 +209,12 @@ export class ConflictError extends KeyMeshError {
   /** The current revision of the key, or 0 if it does not exist. */
   readonly revision: number
 
-  constructor(revision: number, expected: number | undefined, problem?: string) {
+  constructor(revision: number, expected: number | undefined, problem?: string, key?: Uint8Array) {
     const has = revision === 0 ? 'the key does not exist' : `the key is at revision ${revision}`
     const expectation =
       expected === 0 ? 'but it was expected not to exist' : `but revision ${expected} was expected`
     const message = problem ?? `${has}, ${expectation}. ${CODES.conflict.advice}`
-    super({ code: 'conflict', message, outcome: 'not_applied', revision })
+    super({ code: 'conflict', message, outcome: 'not_applied', revision, key })
     this.revision = revision
   }
 }
@@ -220,16 +239,15 @@ export class LockedError extends KeyMeshError {
 export class OutOfBoundsError extends KeyMeshError {
   override readonly name = 'OutOfBoundsError'
   declare readonly code: 'out_of_bounds'
-  /** The key of the counter as text, including any namespace prefix. */
-  readonly key: string
+  /** The key of the counter. */
+  declare readonly key: string
   /** The value to which the increment would have been added. */
   readonly value: number
   /** The counter's remaining time to live in milliseconds, if it has one. */
   readonly expiresIn: number | undefined
 
-  constructor(failed: Failure, { key, value, expiresIn }: NonNullable<Failure['counter']>) {
+  constructor(failed: Failure, { value, expiresIn }: NonNullable<Failure['counter']>) {
     super(failed)
-    this.key = key
     this.value = value
     this.expiresIn = expiresIn
   }
@@ -314,6 +332,11 @@ export function errorOf(failed: Failure, options?: ErrorOptions): KeyMeshError {
   return failed.outcome === 'unknown'
     ? new UnknownOutcomeError(failed, options)
     : new KeyMeshError(failed, options)
+}
+
+/** A failure whose message is the advice of its code. */
+export function failureAt(key: Uint8Array | undefined, code: 'fenced' | 'not_a_number'): Failure {
+  return { ...failure(code, CODES[code].advice), key }
 }
 
 export function invalid(message: string, options?: ErrorOptions): KeyMeshError {

@@ -1,6 +1,6 @@
 import { equalBytes, utf8Text } from '../../base/protocol/bytes.ts'
 import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
-import { KeyMeshError, UndecodableError } from '../../base/protocol/errors.ts'
+import { KeyMeshError, relativeTo, UndecodableError } from '../../base/protocol/errors.ts'
 import type { ReadRecord } from '../../base/protocol/reads/read.ts'
 import type { Bounds, Codec, Entry, Key, KeyEntry } from '../api/key-api.ts'
 import { mayKeepBytes } from '../codecs/codecs.ts'
@@ -39,6 +39,11 @@ export class Namespace<V> {
 
   range(range: Bounds): KeyRange {
     return resolveRange(this.#prefix, range)
+  }
+
+  /** Throws `error`, with its `key` relative to this namespace. */
+  readonly rethrow = (error: unknown): never => {
+    throw relativeTo(this.#prefix, error)
   }
 
   /** Returns the decoder for a key read from the cluster, which must begin with the prefix. */

@@ -1,5 +1,5 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import { CODES, errorOf, failure } from '../../base/protocol/errors.ts'
+import { errorOf, failureAt } from '../../base/protocol/errors.ts'
 import { COUNTER, integerIn } from '../../base/protocol/keys/attributes.ts'
 import {
   hasBounds,
@@ -88,7 +88,7 @@ export class PendingWrites {
     return {
       replacesStored,
       applyTo: (stored) => {
-        const value = write.type === 'put' ? write.value : addToCounter(stored, write.by)
+        const value = write.type === 'put' ? write.value : addToCounter(stored, write)
         const left = replacesStored || stored === undefined ? expiresInMs : stored.expiresInMs
         return {
           value,
@@ -142,29 +142,29 @@ const createdTtlOf = ([first]: readonly Write[]): number | undefined =>
   first?.type === 'increment' ? first.ttlMs : undefined
 
 /** The effect of `before` and then `increment`, whatever the bounds. Throws not_a_number. */
-function combine(before: Write, { key, by, ttlMs }: Increment): Write {
+function combine(before: Write, increment: Increment): Write {
+  const { key, by, ttlMs } = increment
   switch (before.type) {
     case 'put':
-      return { ...before, value: addToCounter(before, by) }
+      return { ...before, value: addToCounter(before, increment) }
     case 'delete': {
       const expiry = ttlMs === undefined ? {} : { ttlMs }
-      return { type: 'put', key, value: addToCounter(undefined, by), ...expiry }
+      return { type: 'put', key, value: addToCounter(undefined, increment), ...expiry }
     }
     case 'increment':
-      return { ...before, by: checkSafeInteger(before.by + by) }
+      return { ...before, by: checkSum(key, before.by + by) }
   }
 }
 
 function addToCounter(
   stored: Pick<ReadRecord, 'value' | 'attributes'> | undefined,
-  by: number
+  { key, by }: Increment
 ): Uint8Array {
   const before = stored === undefined ? 0 : integerIn(stored)
-  if (before === undefined) throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
-  return utf8(String(checkSafeInteger(before + by)))
+  return utf8(String(checkSum(key, (before ?? Number.NaN) + by)))
 }
 
-function checkSafeInteger(value: number): number {
-  if (Number.isSafeInteger(value)) return value
-  throw errorOf(failure('not_a_number', CODES.not_a_number.advice))
+function checkSum(key: Uint8Array, sum: number): number {
+  if (Number.isSafeInteger(sum)) return sum
+  throw errorOf(failureAt(key, 'not_a_number'))
 }

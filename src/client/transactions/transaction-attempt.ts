@@ -55,7 +55,7 @@ export function failedCheck(key: Uint8Array, record: ReadRecord | undefined): Co
   const name = utf8Text(key)
   const subject = name === undefined ? 'a binary key' : JSON.stringify(name)
   const problem = `the check of ${subject} failed, so the transaction wrote nothing`
-  return new ConflictError(record?.revision ?? 0, undefined, problem)
+  return new ConflictError(record?.revision ?? 0, undefined, problem, key)
 }
 
 /** Where an attempt reads: from the cluster, or if it is nested, from the attempt around it. */

@@ -2,6 +2,7 @@ import type { Cancel } from '../../base/platform/clock.ts'
 import { isError } from '../../base/platform/errors.ts'
 import type { Logger } from '../../base/platform/logger.ts'
 import { formatTransactionId, type TransactionRef } from '../../base/protocol/commit/transaction.ts'
+import { losslessText } from '../../base/protocol/encoding/lossless-text.ts'
 import {
   CODES,
   type Code,
@@ -127,8 +128,8 @@ export function failureResponse(failed: Failure, transaction?: TransactionRef): 
   if (revision !== undefined && revision > 0) Object.assign(headers, revisionHeaders(revision))
   const id = transaction === undefined ? {} : { id: formatTransactionId(transaction) }
   // Strict JSON parsers refuse the lone surrogates of a binary key.
-  const counter = failed.counter && { ...failed.counter, key: failed.counter.key.toWellFormed() }
-  const details = { ...failed.holder, ...counter, ...id }
+  const key = failed.key && { key: losslessText(failed.key).toWellFormed() }
+  const details = { ...failed.holder, ...key, ...failed.counter, ...id }
   const error = { code, message, outcome, retryable: isRetryable(failed), ...details }
   return { status: CODES[code].status, code, headers, body: { error } }
 }
@@ -139,10 +140,10 @@ export function revisionHeaders(revision: number): Record<string, string> {
   return { etag, 'keymesh-revision': String(revision), 'cache-control': 'no-cache' }
 }
 
-export function conflict(revision: number): Failure {
+export function conflict(key: Uint8Array, revision: number): Failure {
   const current = revision === 0 ? 'the key does not exist' : `the key is at revision ${revision}`
   const message = `not written: the condition failed because ${current}. Read the key and retry`
-  return { code: 'conflict', message, outcome: 'not_applied', revision }
+  return { code: 'conflict', message, outcome: 'not_applied', revision, key }
 }
 
 export function probeResponse(name: 'live' | 'ready', reasons: readonly string[]): ResponseParts {

@@ -89,7 +89,8 @@ test('a failed condition exits with 1 and writes nothing', async () => {
       message: expect.stringContaining('it was expected not to exist'),
       outcome: 'not_applied',
       retryable: false,
-      revision: expect.any(Number)
+      revision: expect.any(Number),
+      key: 'cas'
     }
   })
   expect(await keymesh(['delete', 'cas', '--if-revision', '99'])).toMatchObject({

@@ -19,7 +19,7 @@ test('a counter keeps the TTL of its creation, and stops at its bound', async ()
     expect(expiresIn).toBeLessThanOrEqual(400)
     const error = (await errorOf(hit())) as OutOfBoundsError
     expect(error).toBeInstanceOf(OutOfBoundsError)
-    expect(error).toMatchObject({ key: 'hits:ada', value: 2, outcome: 'not_applied' })
+    expect(error).toMatchObject({ key: 'ada', value: 2, outcome: 'not_applied' })
     expect(error.message).toContain('"hits:ada" would go from 2 to 3, but its maximum is 2')
     expect(await kv.getEntry('hits:ada')).toMatchObject({ value: 2, revision })
     await runtime.sleep(error.expiresIn ?? 0)

@@ -19,13 +19,13 @@ export function refusedIncrement(
 }
 
 export function outOfBounds({ increment, value, expiresInMs }: RefusedIncrement): Failure {
-  const { by, min, max } = increment
-  const key = losslessText(increment.key)
+  const { key, by, min, max } = increment
+  const name = JSON.stringify(losslessText(key))
   const sum = value + by
   const bound = min !== undefined && sum < min ? `minimum is ${min}` : `maximum is ${max}`
   const message =
-    `the counter ${JSON.stringify(key)} would go from ${value} to ${sum}, but its ${bound}; ` +
+    `the counter ${name} would go from ${value} to ${sum}, but its ${bound}; ` +
     'nothing was written'
   const expiry = expiresInMs === undefined ? {} : { expiresIn: expiresInMs }
-  return { ...failure('out_of_bounds', message), counter: { key, value, ...expiry } }
+  return { ...failure('out_of_bounds', message), key, counter: { value, ...expiry } }
 }

@@ -1,11 +1,11 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import type { KeyResult } from '../../../base/protocol/commands/result.ts'
 import type { Check, LockCheck } from '../../../base/protocol/commit/transaction.ts'
-import type { Failure } from '../../../base/protocol/errors.ts'
+import { type Failure, failureAt } from '../../../base/protocol/errors.ts'
 import type { DataOperation } from '../../../base/protocol/keys/operation.ts'
 import type { ObservedGroup, RequestOptions } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
-import { FENCED, runTransaction } from './transaction.ts'
+import { runTransaction } from './transaction.ts'
 import type { TransactionOutcome, TransactionRequest } from './transaction-steps.ts'
 
 /** A write to one key that needs the checks of a transaction. */
@@ -72,10 +72,11 @@ export function fencedOutcome({ fence }: FencedChange, outcome: TransactionOutco
     groups,
     results: [result]
   } = outcome
-  if (result === undefined) return { ok: false, failure: FENCED, groups }
+  const fenced = () => failureAt(fence?.key, 'fenced')
+  if (result === undefined) return { ok: false, failure: fenced(), groups }
   if (result.type !== 'got') return { ok: true, result, groups }
   const revision = result.record?.revision ?? 0
   // Condition 0 checks that the lock is still held.
-  if (fence && failed.includes(0)) return { ok: false, failure: { ...FENCED, revision }, groups }
+  if (fence && failed.includes(0)) return { ok: false, failure: { ...fenced(), revision }, groups }
   return { ok: true, result: { type: 'conflict', revision }, groups }
 }

@@ -12,7 +12,7 @@ import type {
   StoredTransactionResult
 } from '../../../base/protocol/commands/result.ts'
 import type { Check, TransactionRef, Work } from '../../../base/protocol/commit/transaction.ts'
-import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import { CODES, type Failure, failure, failureAt } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { type DataOperation, valueBytesOf, WRITES } from '../../../base/protocol/keys/operation.ts'
 import { outOfBounds } from '../../../base/protocol/keys/out-of-bounds.ts'
@@ -33,6 +33,7 @@ import type {
 import type { CallContext } from '../call-context.ts'
 import { anchorToClaim } from './busy-keys.ts'
 import { groupsOf, type ValidReads, validateReads } from './consistent-get.ts'
+import { withFailedKey } from './failed-key.ts'
 import { hasSameRevisions } from './read-checks.ts'
 import { readAll } from './read-keys.ts'
 import {
@@ -60,8 +61,6 @@ import {
   type TransactionStep,
   writesOf
 } from './transaction-steps.ts'
-
-export const FENCED = failure('fenced', CODES.fenced.advice)
 
 const LEASE_FULL = failure(
   'too_large',
@@ -120,6 +119,8 @@ class TransactionRunner {
   #anchor: GroupId | undefined
   /** True once a fenced write is known to have lost its lock. */
   #isFenced = false
+  /** The steps of the last commit. Undefined if none was sent, as when a result is replayed. */
+  #sentSteps: readonly TransactionStep[] | undefined
 
   constructor(loop: TransactionRetries, request: TransactionRequest) {
     this.#loop = loop
@@ -130,6 +131,16 @@ class TransactionRunner {
   }
 
   *run(): Coroutine<TransactionOutcome> {
+    const outcome = yield* this.#runAttempts()
+    if (outcome.ok) return outcome
+    const { if: checks, steps, otherwise } = this.#request
+    const writes = writesOf(this.#sentSteps ?? (writesOf(otherwise).length === 0 ? steps : []))
+    const fences = checks.filter((check) => check.type === 'lock')
+    const failed = yield* withFailedKey(this.#loop, outcome.failure, { writes, fences })
+    return { ...outcome, failure: failed }
+  }
+
+  *#runAttempts(): Coroutine<TransactionOutcome> {
     const loop = this.#loop
     const { if: checks, steps, isFencedWrite, idempotency } = this.#request
     const anchor = idempotency && anchorToClaim(loop.context, idempotency.key, writesOf(steps))
@@ -266,6 +277,7 @@ class TransactionRunner {
     const { failed, steps, reads } = branch
     const tooLarge = checkResultSize(steps, reads)
     if (tooLarge !== undefined) return this.#failed(tooLarge)
+    this.#sentSteps = steps
     const sent = this.#settle(yield* this.#transact({ checks, writes: writesOf(steps) }, branch))
     if (!('decision' in sent)) return sent
     if (failed.length > 0) probe('operations: a transaction writes in its else branch')
@@ -336,7 +348,7 @@ class TransactionRunner {
     const reported = isTimeout ? failure('unavailable', failed.message) : failed
     // Report `fenced` even if the key's revision cannot be read.
     const isFenced = this.#isFenced && failed.outcome === 'not_applied'
-    return { ok: false, failure: isFenced ? FENCED : reported, id }
+    return { ok: false, failure: isFenced ? failureAt(undefined, 'fenced') : reported, id }
   }
 }
 

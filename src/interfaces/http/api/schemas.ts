@@ -179,7 +179,9 @@ export const PROBLEM = strictObject(['error'], {
       type: 'integer',
       description: 'For the error `locked`: when the lock was granted, in ms since the Unix epoch.'
     },
-    key: textField('For the error `out_of_bounds`: the key as text.'),
+    key: textField(
+      'The key of a `conflict`, `out_of_bounds` or `not_a_number`, or the lock of `fenced`, as text.'
+    ),
     value: {
       type: 'integer',
       description: 'For the error `out_of_bounds`: the counter without the increment.'

@@ -79,9 +79,9 @@ export function writeResultResponse(operation: DataOperation, result: KeyResult)
     case 'absent':
       return operation.type === 'delete' ? ok({}, { existed: false }) : failureResponse(NO_SUCH_KEY)
     case 'conflict':
-      return failureResponse(conflict(result.revision))
+      return failureResponse(conflict(operation.key, result.revision))
     case 'not-a-number':
-      return failureResponse(NOT_A_NUMBER)
+      return failureResponse({ ...NOT_A_NUMBER, key: operation.key })
     case 'out-of-bounds':
       return failureResponse(outOfBounds(refusedIncrement(operation, result)))
     case 'refused':

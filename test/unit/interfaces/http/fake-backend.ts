@@ -17,7 +17,7 @@ import type {
   LockCheck,
   TransactionRef
 } from '../../../../src/base/protocol/commit/transaction.ts'
-import { type Failure, failure } from '../../../../src/base/protocol/errors.ts'
+import { type Failure, failure, failureAt } from '../../../../src/base/protocol/errors.ts'
 import { groupOfPartition } from '../../../../src/base/protocol/ids.ts'
 import { isDataOperation } from '../../../../src/base/protocol/keys/operation.ts'
 import { partitionOf } from '../../../../src/base/protocol/keys/partitioning.ts'
@@ -32,7 +32,6 @@ import type {
   FencedChange,
   FencedOutcome
 } from '../../../../src/client/operations/transactions/fenced-write.ts'
-import { FENCED } from '../../../../src/client/operations/transactions/transaction.ts'
 import type {
   StepResult,
   TransactionOutcome,
@@ -193,7 +192,11 @@ export class FakeBackend implements Backend {
     this.timeouts.push(timeoutMs)
     if (fence && !this.locks.holds(fence)) {
       const revision = this.table.get(tableKey(operation.key))?.revision ?? 0
-      done({ ok: false, failure: { ...FENCED, revision }, groups: this.groups })
+      done({
+        ok: false,
+        failure: { ...failureAt(fence.key, 'fenced'), revision },
+        groups: this.groups
+      })
     } else done({ ok: true, result: asKeyResult(this.#change(operation)), groups: this.groups })
     return () => {}
   }

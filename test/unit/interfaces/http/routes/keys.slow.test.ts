@@ -147,6 +147,18 @@ test.each(CONDITIONS)('%s with %j is %d', async (line, headers, status) => {
   if (status === 412) expect(response.headers['keymesh-revision']).toBe(revision)
 })
 
+test('a conflict and not_a_number name their key', async () => {
+  await send('PUT /v1/kv/a', { body: 'text' })
+  const responses = [
+    await send('PUT /v1/kv/a', { headers: { 'if-none-match': '*' } }),
+    await send('POST /v1/kv/a/increment')
+  ]
+  expect(responses.map(({ bytes }) => JSON.parse(String(bytes)).error)).toMatchObject([
+    { code: 'conflict', key: 'a' },
+    { code: 'not_a_number', key: 'a' }
+  ])
+})
+
 test('a repeated If-Match is rejected, and a late one is not dropped', async () => {
   const url = new URL('/v1/kv/a', server.url)
   const headers = new Headers([
