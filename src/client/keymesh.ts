@@ -26,6 +26,7 @@ import type {
   CountOptions,
   Deleted,
   DeleteOptions,
+  Fence,
   GetOptions,
   IncrementOptions,
   KeyMesh,
@@ -59,7 +60,7 @@ import {
   checkIncrement,
   checkNames,
   checkOptions,
-  checkTtl,
+  checkTouch,
   checkValue,
   EXPIRY_OPTIONS,
   type OptionName
@@ -72,7 +73,7 @@ import { runtimeOf } from './calls/runtime.ts'
 import { traceCalls } from './calls/tracing.ts'
 import { closeGracefully } from './close.ts'
 import { jsonOrText } from './codecs/codecs.ts'
-import { BOUNDS, clearRange, countKeys } from './keys/ranges.ts'
+import { BOUNDS, clearRange, countKeys, countOf } from './keys/ranges.ts'
 import { RedisReader, type RedisReaderDeps } from './keys/redis.ts'
 import {
   awaitMap,
@@ -134,7 +135,8 @@ export interface Defaults {
 const READ_OPTIONS: readonly OptionName[] = ['signal', 'timeout', 'consistency']
 const GET_OPTIONS: readonly OptionName[] = [...READ_OPTIONS, 'retryOverloaded']
 const CALL_OPTIONS: readonly OptionName[] = ['signal', 'timeout']
-const TRANSACTION_OPTIONS: readonly OptionName[] = [...CALL_OPTIONS, 'allowLowDisk']
+const TXN_OPTIONS: readonly OptionName[] = [...CALL_OPTIONS, 'allowLowDisk']
+const TRANSACTION_OPTIONS: readonly OptionName[] = [...TXN_OPTIONS, 'fence']
 const WRITE_OPTIONS: readonly OptionName[] = [
   ...CALL_OPTIONS,
   'ifRevision',
@@ -288,9 +290,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async touch(key: Key, ttl: number | null, options?: TouchOptions): Promise<Written> {
     const checked = this.#checkOptions(options, WRITE_OPTIONS)
-    const fullKey = this.#namespace.fullKey(key)
-    const expiry = ttl === null ? {} : { ttlMs: checkTtl(ttl) }
-    const operation = { type: 'touch', key: fullKey, ...condition(checked), ...expiry } as const
+    const operation = { ...checkTouch(this.#namespace.fullKey(key), ttl), ...condition(checked) }
     return writtenOf(await this.#mutate(operation, checked))
   }
 
@@ -301,17 +301,19 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const checked = this.#checkOptions(options, TRANSACTION_OPTIONS)
     const prepared = parseSteps(this.#namespace, ops, { allowGets: false })
     const steps = stepsOf(prepared)
-    const request = { if: [], steps, otherwise: [], allowsLowDisk: checked.allowLowDisk }
+    const fences = checked.fence ? [lockCheck(this.#namespace, checked.fence)] : []
+    const request = { if: fences, steps, otherwise: [], allowsLowDisk: checked.allowLowDisk }
     refuseInTransaction(this.#context, 'batch')
-    const { results } = await this.#transact(request, checked)
+    const { committed, results } = await this.#transact(request, checked)
+    if (!committed) this.#namespace.rethrow(errorOf(failureAt(fences[0]?.key, 'fenced')))
     return decodeResults(prepared, results) as { [I in keyof O]: ResultOf<O[I], V> }
   }
 
   async txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
     request: { if?: readonly Check<V>[]; ops: O; else?: E | undefined },
-    options?: TransactionOptions
+    options?: Omit<TransactionOptions, 'fence'>
   ): Promise<TxnResult<O, E, V>> {
-    const checked = this.#checkOptions(options, TRANSACTION_OPTIONS)
+    const checked = this.#checkOptions(options, TXN_OPTIONS)
     checkNames(request, ['if', 'ops', 'else'])
     const checks = parseChecks(this.#namespace, 'if' in request ? request.if : [])
     const prepared = parseSteps(this.#namespace, request.ops, { allowGets: true })
@@ -337,7 +339,11 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     const { signal, timeout, allowLowDisk: allowsLowDisk } = checked
     if (typeof run !== 'function')
       throw invalid('the first argument of transaction() must be a function')
-    const callback = (attempt: Attempt) => run(new TxView(attempt, this.#namespace))
+    const fence = checked.fence && lockCheck(this.#namespace, checked.fence)
+    const callback = (attempt: Attempt) => {
+      if (fence) attempt.require(fence)
+      return run(new TxView(attempt, this.#namespace))
+    }
     const parent = enclosingAttempt(this.#context)
     const rethrow = (error: unknown) => this.#namespace.rethrow(withCallers(error))
     if (parent) return await runNested(parent, callback, { signal, timeout }).catch(rethrow)
@@ -383,9 +389,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
     if (this.#attemptFor(options?.consistency) === undefined)
       return await countKeys(this.#client, options, this.#client.defaults.consistency)
     checkNames(options, [...BOUNDS, ...READ_OPTIONS])
-    let count = 0
-    for await (const _ of this.scan({ ...options, keysOnly: true })) count++
-    return count
+    return await countOf(this.scan({ ...options, keysOnly: true }))
   }
 
   async snapshot(options: SnapshotOptions = {}): Promise<Snapshot<V>> {
@@ -395,7 +399,8 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   async clear(options: ClearOptions): Promise<Cleared> {
     refuseInTransaction(this.#context, 'clear')
-    return await this.#client.pending.track(() => clearRange(this.#client, options))
+    const checkOf = (fence: Fence) => lockCheck(this.#namespace, fence)
+    return await this.#client.pending.track(() => clearRange(this.#client, options, checkOf))
   }
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W> {

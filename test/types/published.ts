@@ -145,6 +145,10 @@ export interface Tx<V = unknown> {
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
   put<T extends V>(key: Key, value: T, options?: ExpiryOptions): void
   delete(key: Key): void
+  has(key: Key): Promise<boolean>
+  count(range?: Bounds): Promise<number>
+  clear(range: Range): Promise<{ readonly deleted: number }>
+  touch(key: Key, ttl: number | null): void
   increment(key: Key, by: number, options?: CounterOptions): void
   increment(key: Key): void
   scan<T extends V = V>(
@@ -182,18 +186,21 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   touch(key: Key, ttl: number | null, options?: DeleteOptions): Promise<Written>
   batch<const O extends readonly Op<V>[]>(
     ops: O,
-    options?: CallOptions
+    options?: CallOptions & { fence?: Fence }
   ): Promise<{ [I in keyof O]: ResultOf<O[I], V> }>
   txn<const O extends readonly TxnOp<V>[], const E extends readonly TxnOp<V>[] = []>(
     request: { if?: readonly Check<V>[]; ops: O; else?: E | undefined },
     options?: CallOptions
   ): Promise<TxnResult<O, E, V>>
-  transaction<R>(run: (tx: Tx<V>) => Promise<R>, options?: CallOptions): Promise<R>
+  transaction<R>(
+    run: (tx: Tx<V>) => Promise<R>,
+    options?: CallOptions & { fence?: Fence }
+  ): Promise<R>
   outsideTransaction<R>(run: () => R): R
   count(options?: Bounds & ReadOptions): Promise<number>
   changes<T extends V = V>(options?: ChangesOptions): AsyncIterableIterator<ChangeBatch<T>>
   snapshot(options?: SnapshotOptions): Promise<Snapshot<V>>
-  clear(options: Range & CallOptions): Promise<{ readonly deleted: number }>
+  clear(options: Range & CallOptions & { fence?: Fence }): Promise<{ readonly deleted: number }>
   watch<T extends V = V>(
     options: (Bounds | { key: Key }) & {
       from?: string

@@ -36,6 +36,8 @@ export interface TransactionOptions extends CallOptions {
    * that a cleanup needs, because a disk that becomes full refuses deletes too. Default: false.
    */
   allowLowDisk?: boolean | undefined
+  /** Commits only while this lock is held. */
+  fence?: Fence
 }
 
 /** Options of the calls that read or write one key. */
@@ -140,7 +142,10 @@ export interface ScanOptions extends TxScanOptions, ReadOptions {}
 export interface CountOptions extends Bounds, ReadOptions {}
 
 /** Options of `clear`. `timeout` applies to each request. An undefined bound is rejected. */
-export interface ClearOptions extends Range, CallOptions {}
+export interface ClearOptions extends Range, CallOptions {
+  /** Deletes only while this lock is held. */
+  fence?: Fence
+}
 
 /** The result of `clear`. */
 export interface Cleared {
@@ -293,6 +298,10 @@ export interface Tx<V = unknown> {
   getEntry<T extends V = V>(key: Key): Promise<Entry<T> | undefined>
   /** Reads several keys concurrently, and returns their values in order. */
   getMany<T extends V = V>(keys: readonly Key[]): Promise<(T | undefined)[]>
+  /** Like `kv.has`. */
+  has(key: Key): Promise<boolean>
+  /** Like `kv.count`. */
+  count(range?: Bounds): Promise<number>
   /**
    * Like `kv.scan`, but sees this attempt's writes, including those that the loop makes ahead of
    * the scan. The transaction runs again if another writer adds, changes or deletes a key in the
@@ -307,6 +316,10 @@ export interface Tx<V = unknown> {
   put<T extends V>(key: Key, value: T, options?: ExpiryOptions): void
   /** Deletes a key at the commit. */
   delete(key: Key): void
+  /** Scans a range, and deletes its keys at the commit. */
+  clear(range: Range): Promise<Cleared>
+  /** Sets or removes a TTL at the commit, which fails with `not_found` if the key is missing. */
+  touch(key: Key, ttl: number | null): void
   /**
    * Adds `by` to a counter at the commit, without reading it first. The bounds are checked then
    * too.
@@ -389,7 +402,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    */
   txn<const O extends readonly OneOf<TxnOp<V>>[], const E extends readonly OneOf<TxnOp<V>>[] = []>(
     request: { if?: readonly OneOf<Check<V>>[]; ops: O; else?: E | undefined },
-    options?: TransactionOptions
+    options?: Omit<TransactionOptions, 'fence'>
   ): Promise<TxnResult<O, E, V>>
   /**
    * Runs `run` as a serializable transaction and resolves with its result. If a key that it read

@@ -4,6 +4,7 @@ import { errorOf, failure, invalid, KeyMeshError } from '../../base/protocol/err
 import { type GroupId, groupOfPartition } from '../../base/protocol/ids.ts'
 import {
   boundsProblem,
+  type DataOperation,
   type Increment,
   type PutExpiry
 } from '../../base/protocol/keys/operation.ts'
@@ -185,7 +186,11 @@ function checkAmount(amount: unknown, name: string): number {
   throw invalid(`${name} must be a safe integer, not ${describeArgument(amount)}`)
 }
 
-export function checkTtl(ttl: unknown): number {
+export function checkTouch(key: Uint8Array, ttl: unknown): DataOperation & { type: 'touch' } {
+  return ttl === null ? { type: 'touch', key } : { type: 'touch', key, ttlMs: checkTtl(ttl) }
+}
+
+function checkTtl(ttl: unknown): number {
   const checked = checkInteger(ttl, 'ttl', 1, TTL_MS_MAX)
   if (checked === undefined)
     throw invalid('ttl is missing; pass milliseconds, or null for no expiry')

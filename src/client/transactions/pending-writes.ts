@@ -2,18 +2,19 @@ import { utf8 } from '../../base/protocol/bytes.ts'
 import { errorOf, failureAt } from '../../base/protocol/errors.ts'
 import { COUNTER, integerIn } from '../../base/protocol/keys/attributes.ts'
 import {
+  type DataOperation,
   hasBounds,
   type Increment,
   keepsTtl,
   type PutExpiry
 } from '../../base/protocol/keys/operation.ts'
 import type { ReadRecord } from '../../base/protocol/reads/read.ts'
-import { nameOfKey, type TransactionStep } from '../operations/transactions/transaction-steps.ts'
+import { nameOfKey } from '../operations/transactions/transaction-steps.ts'
 
-type Write = Extract<TransactionStep, { type: 'put' | 'delete' | 'increment' }>
+type Write = DataOperation
 
 interface PendingWrite {
-  /** The combined effect of all writes to the key. */
+  /** The combined effect of all writes on the value, or a touch if there are only touches. */
   readonly write: Write
   /**
    * The steps that the commit sends. An increment after a put or delete stays a separate step,
@@ -57,6 +58,21 @@ export class PendingWrites {
     this.#set(name, { write, steps })
   }
 
+  touch(touch: Write & { readonly type: 'touch' }): void {
+    const { key, ttlMs } = touch
+    const name = nameOfKey(key)
+    const { write: before = touch, steps = [] } = this.#byName.get(name) ?? {}
+    const write =
+      before.type === 'put' && !before.keepTtl
+        ? { type: before.type, key, value: before.value, ...(ttlMs && { ttlMs }) }
+        : before
+    const last = steps.at(-1)
+    if (last?.type === 'put' && !last.keepTtl) return this.#replace(write)
+    if (last?.type === 'touch') steps.pop()
+    steps.push(touch)
+    this.#set(name, { write, steps })
+  }
+
   /** Adds the writes of `later`. Throws not_a_number, and then adds none. */
   append(later: PendingWrites): void {
     const merged = new PendingWrites()
@@ -67,6 +83,7 @@ export class PendingWrites {
     for (const step of later.steps) {
       if (step.type === 'put') merged.put(step.key, step.value, step)
       else if (step.type === 'delete') merged.delete(step.key)
+      else if (step.type === 'touch') merged.touch(step)
       else merged.increment(step)
     }
     for (const [name, pending] of merged.#byName) this.#set(name, pending)
@@ -82,22 +99,29 @@ export class PendingWrites {
     const { write, steps } = pending
     if (write.type === 'delete') return { replacesStored: true, applyTo: () => undefined }
     const replacesStored = write.type === 'put' && !write.keepTtl
+    const ttlSetter = replacesStored ? write : steps.findLast((step) => step.type === 'touch')
     // Otherwise a stored key keeps its TTL, and a new one gets that of the step that creates it.
-    const expiresInMs = replacesStored ? write.ttlMs : createdTtlOf(steps)
-    const attributes = steps.at(-1)?.type === 'put' ? {} : { attributes: COUNTER }
+    const expiresInMs = ttlSetter ? ttlSetter.ttlMs : createdTtlOf(steps)
+    const isCounter = steps.findLast(({ type }) => type !== 'touch')?.type === 'increment'
     return {
       replacesStored,
       applyTo: (stored) => {
-        const value = write.type === 'put' ? write.value : addToCounter(stored, write)
-        const left = replacesStored || stored === undefined ? expiresInMs : stored.expiresInMs
+        const content = contentAfter(write, stored)
+        if (content === undefined) return undefined
+        const attributes = isCounter ? COUNTER : content.attributes
+        const left = ttlSetter || stored === undefined ? expiresInMs : stored.expiresInMs
         return {
-          value,
+          value: content.value,
           revision: 0,
           ...(left !== undefined && { expiresInMs: left }),
-          ...attributes
+          ...(attributes && { attributes })
         }
       }
     }
+  }
+
+  has(key: Uint8Array): boolean {
+    return this.#byName.has(nameOfKey(key))
   }
 
   get size(): number {
@@ -132,9 +156,10 @@ export class PendingWrites {
   }
 }
 
-/** An increment can cross its bounds, and a put with `keepTtl` can find its key absent. */
+/** An increment can cross its bounds. A touch, or a put with `keepTtl`, can find no key. */
 function canFail(step: Write, i: number, steps: readonly Write[]): boolean {
   if (step.type === 'increment') return hasBounds(step)
+  if (step.type === 'touch') return true
   return keepsTtl(step) && (i === 0 || steps[i - 1]?.type === 'delete')
 }
 
@@ -153,13 +178,20 @@ function combine(before: Write, increment: Increment): Write {
     }
     case 'increment':
       return { ...before, by: checkSum(key, before.by + by) }
+    case 'touch':
+      return increment
   }
 }
 
-function addToCounter(
-  stored: Pick<ReadRecord, 'value' | 'attributes'> | undefined,
-  { key, by }: Increment
-): Uint8Array {
+type Content = Pick<ReadRecord, 'value' | 'attributes'>
+
+/** Throws not_a_number. */
+function contentAfter(write: Write, stored: Content | undefined): Content | undefined {
+  if (write.type === 'increment') return { value: addToCounter(stored, write) }
+  return write.type === 'put' ? write : stored
+}
+
+function addToCounter(stored: Content | undefined, { key, by }: Increment): Uint8Array {
   const before = stored === undefined ? 0 : integerIn(stored)
   return utf8(String(checkSum(key, (before ?? Number.NaN) + by)))
 }

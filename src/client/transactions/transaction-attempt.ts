@@ -4,19 +4,21 @@ import { SCANNED_KEYS_MAX } from '../../base/protocol/commit/range-check.ts'
 import type { LockCheck } from '../../base/protocol/commit/transaction.ts'
 import { ConflictError, errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import type { ReadRecord } from '../../base/protocol/reads/read.ts'
-import type { Check, CounterOptions, ExpiryOptions, Fence, Tx } from '../api/api.ts'
-import type { Codec, Entry, Key, KeyEntry, TxScanOptions } from '../api/key-api.ts'
+import type { Check, Cleared, CounterOptions, ExpiryOptions, Fence, Tx } from '../api/api.ts'
+import type { Bounds, Codec, Entry, Key, KeyEntry, Range, TxScanOptions } from '../api/key-api.ts'
 import {
   COUNTER_OPTIONS,
   checkExpiry,
   checkFence,
   checkIncrement,
+  checkTouch,
   checkValue,
   EXPIRY_OPTIONS
 } from '../calls/arguments.ts'
 import { withCallers } from '../calls/callers.ts'
 import { checkVersion, INTERNALS } from '../calls/internals.ts'
 import type { Namespace } from '../calls/namespace.ts'
+import { BOUNDS, checkClearable, countOf } from '../keys/ranges.ts'
 import { checkScan, partitionCount, SCAN_OPTIONS, scanDecoder, scanTarget } from '../keys/scan.ts'
 import { lockCheck } from '../locks/locks.ts'
 import type { CallContext } from '../operations/call-context.ts'
@@ -341,6 +343,17 @@ export class TxView<V> implements Tx<V> {
     return records.map((record, i) => decoders[i]?.entry<T>(record)?.value)
   }
 
+  async has(key: Key, ...more: unknown[]): Promise<boolean> {
+    refuseOptions('tx.has', more)
+    const [record] = await this.#attempt.current.read([this.#namespace.fullKey(key)])
+    return record !== undefined
+  }
+
+  async count(range: Bounds = {}): Promise<number> {
+    checkTxOptions('tx.count', range, BOUNDS)
+    return await countOf(this.scan({ ...range, keysOnly: true }))
+  }
+
   scan<T extends V = V>(
     options?: TxScanOptions & { keysOnly?: false }
   ): AsyncIterableIterator<Entry<T>>
@@ -358,6 +371,27 @@ export class TxView<V> implements Tx<V> {
   delete(key: Key, ...more: unknown[]): void {
     refuseOptions('tx.delete', more)
     this.#attempt.current.writes.delete(this.#namespace.fullKey(key))
+  }
+
+  async clear(range: Range): Promise<Cleared> {
+    checkTxOptions('tx.clear', range, BOUNDS)
+    checkClearable(this.#namespace, range)
+    const attempt = this.#attempt.current
+    const { journal } = attempt.writes
+    const earlierWrites = journal.length
+    const found: Uint8Array[] = []
+    for await (const { keyBytes } of this.scan({ ...range, keysOnly: true }))
+      found.push(this.#namespace.fullKey(keyBytes))
+    // A put that follows the call must remain, even if the call is not awaited.
+    const spared = new Set(journal.slice(earlierWrites).map(nameOfKey))
+    const keys = found.filter((key) => !spared.has(nameOfKey(key)))
+    for (const key of keys) attempt.writes.delete(key)
+    return { deleted: keys.length }
+  }
+
+  touch(key: Key, ttl: number | null, ...more: unknown[]): void {
+    refuseOptions('tx.touch', more)
+    this.#attempt.current.writes.touch(checkTouch(this.#namespace.fullKey(key), ttl))
   }
 
   increment(key: Key, ...rest: [by?: number, options?: CounterOptions | undefined]): void {

@@ -291,8 +291,8 @@ export class TableTransaction implements TableTx<TableTypes>, Extension {
         const claim = layout.heldKeys(index, address, row)?.claim
         if (claim !== undefined) reads.push(claim)
       }
-      // Each of these keys is read and written, and each index entry is written.
-      if (2 * reads.length + (i + 1) * indexes.length > TRANSACTION_OPERATIONS_MAX) {
+      // Each of these keys is written, and so is each index entry.
+      if (reads.length + (i + 1) * indexes.length > TRANSACTION_OPERATIONS_MAX) {
         throw tooLarge(
           `insertMany() got ${rows.length} rows, but with their index entries only the first ` +
             `${i} fit into ${TRANSACTION_OPERATIONS_MAX} operations; use several transactions`

@@ -88,13 +88,13 @@ test('insertMany stores all rows or none', () =>
 
 test('insertMany needs a few round trips, and none for more rows than fit', () =>
   run(async ({ issues: table }, sim) => {
-    const rows = range(171).map((i) => ({ id: 100 + i, state: 'new' as const, slug: `n${i}` }))
+    const rows = range(257).map((i) => ({ id: 100 + i, state: 'new' as const, slug: `n${i}` }))
     const duration = async (call: () => Promise<unknown>): Promise<number> => {
       const start = sim.monotonic()
       await call()
       return sim.monotonic() - start
     }
-    const refusal = () => expect(table.insertMany(rows)).rejects.toThrow('only the first 170 fit')
+    const refusal = () => expect(table.insertMany(rows)).rejects.toThrow('only the first 256 fit')
     const one = await duration(() => table.insertMany([{ id: 99, state: 'new', slug: 'n' }]))
     expect(await duration(() => table.insertMany(rows.slice(1)))).toBeLessThan(5 * one)
     expect(await duration(refusal)).toBe(0)

@@ -1,19 +1,16 @@
 import type { Cancel } from '../../../base/platform/clock.ts'
 import { type Coroutine, spawn, suspend } from '../../../base/platform/coroutine.ts'
 import { CLEAR_SINCE } from '../../../base/protocol/commands/clear.ts'
-import { CODES, type Failure, failure } from '../../../base/protocol/errors.ts'
+import type { LockCheck } from '../../../base/protocol/commit/transaction.ts'
+import { CODES, type Failure, failure, failureAt } from '../../../base/protocol/errors.ts'
 import type { GroupId } from '../../../base/protocol/ids.ts'
 import { BATCH_WRITES_MAX, CLEAR_KEYS_MAX } from '../../../base/protocol/limits.ts'
 import type { KeySpan, ScanEntry } from '../../../base/protocol/reads/scan.ts'
 import { groupOf } from '../../routing/calls/transaction-plan.ts'
-import type {
-  CallFailure,
-  ObservedGroup,
-  OnOutcome,
-  RequestOptions
-} from '../../routing/calls/types.ts'
+import type { ObservedGroup, OnOutcome, RequestOptions } from '../../routing/calls/types.ts'
 import type { CallContext } from '../call-context.ts'
 import { CANCELLED } from '../requests.ts'
+import type { TransactionOutcome, TransactionRequest } from '../transactions/transaction-steps.ts'
 import { WriteBatches } from '../write-batches.ts'
 import {
   type ScanBatch,
@@ -51,6 +48,17 @@ interface Range {
 interface DeleteOptions extends StreamOptions {
   /** Spares the keys with a higher revision than the counter of their partition. */
   readonly counters?: ReadonlyMap<GroupId, number> | undefined
+  readonly fence?: DeleteFence | undefined
+}
+
+/** Only a transaction can check a lock in another partition, so each fenced round is one. */
+export interface DeleteFence {
+  readonly check: LockCheck
+  transact(
+    request: TransactionRequest,
+    options: RequestOptions,
+    done: (outcome: TransactionOutcome) => void
+  ): Cancel
 }
 
 /** What the leader of a partition deletes next. */
@@ -119,7 +127,7 @@ class Deletion {
 
   /** Returns false if the nodes take only deletes that name their keys. */
   *#clearOnNodes(): Coroutine<boolean> {
-    if ((this.#context.map?.clusterVersion ?? 0) < CLEAR_SINCE) return false
+    if ((this.#context.map?.clusterVersion ?? 0) < CLEAR_SINCE || this.#options.fence) return false
     const { groups, span } = this.#range
     const steps = groups.map(
       (group): Step => ({ group, start: span.start, keysMax: STEP_KEYS_MIN })
@@ -139,7 +147,7 @@ class Deletion {
             const nextMax = STEP_GROWTH * (deleted || keysMax)
             if (next !== undefined) steps.push({ group, start: next, keysMax: nextMax })
           } else if (isDecline(outcome.failure)) isDeclined = true
-          else this.#onFailure(outcome)
+          else this.#onFailure(outcome.failure)
           end()
         })
       }
@@ -184,18 +192,42 @@ class Deletion {
     const rest = [...byGroup].flatMap(([group, own]) =>
       own.filter(({ revision }) => revision <= (this.#revisionMaxOf(group) ?? revision))
     )
+    const { fence } = this.#options
+    if (fence !== undefined) return yield* this.#deleteFenced(rest, fence)
     const send =
       ({ key }: ScanEntry): Send =>
       (options, end) => {
         const done: OnOutcome<'mutate'> = (outcome) => {
           if (outcome.ok) this.#onDeleted(outcome, Number(outcome.result.type === 'deleted'))
-          else this.#onFailure(outcome)
+          else this.#onFailure(outcome.failure)
           end()
         }
         return this.#batches.send([{ operation: { type: 'delete', key }, options, done }])
       }
     while (rest.length > 0 && !this.#failure)
       yield* this.#round(rest.splice(-this.#roundKeys).map(send))
+  }
+
+  /** Checks the lock even if there are no keys, as the fenced delete of a missing key does. */
+  *#deleteFenced(rest: ScanEntry[], { check, transact }: DeleteFence): Coroutine {
+    const send: Send = (options, end) => {
+      const steps = rest
+        .splice(-this.#roundKeys)
+        .map(({ key }) => ({ type: 'delete', key }) as const)
+      return transact({ if: [check], steps, otherwise: [] }, options, (outcome) => {
+        if (!outcome.ok) this.#onFailure(outcome.failure)
+        else if (!outcome.committed) this.#onFailure(failureAt(check.key, 'fenced'))
+        else {
+          this.#observe(outcome.groups)
+          this.#deleted += outcome.results.filter(({ type }) => type === 'deleted').length
+        }
+        end()
+      })
+    }
+    while (!this.#failure) {
+      yield* this.#round([send])
+      if (rest.length === 0) return
+    }
   }
 
   /** Returns when every request has its outcome, so that `#describe` denies no applied delete. */
@@ -230,15 +262,16 @@ class Deletion {
     this.#deleted += count
   }
 
-  #onFailure(outcome: CallFailure): void {
-    this.#failure ??= outcome.failure
-    this.#isInDoubt ||= outcome.failure.outcome === 'unknown'
+  #onFailure(failed: Failure): void {
+    this.#failure ??= failed
+    this.#isInDoubt ||= failed.outcome === 'unknown'
   }
 
   #describe(failed: Failure): Failure {
     const { code, message, outcome } = failed
     if (this.#deleted > 0 || this.#isInDoubt || outcome !== 'not_applied') {
       const progress = `at least ${this.#deleted} keys were deleted before a failure: ${message}`
+      if (code === 'fenced') return { ...failed, message: progress, outcome: 'unknown' }
       return failure('unknown_outcome', `${progress} ${RETRY_ADVICE}`, 'unknown')
     }
     if (code !== 'timeout') return failed

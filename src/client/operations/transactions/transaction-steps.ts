@@ -12,7 +12,11 @@ import {
   keepsTtl,
   valueBytesOf
 } from '../../../base/protocol/keys/operation.ts'
-import { TRANSACTION_BYTES_MAX, TRANSACTION_OPERATIONS_MAX } from '../../../base/protocol/limits.ts'
+import {
+  TRANSACTION_BYTES_MAX,
+  TRANSACTION_OPERATIONS_MAX,
+  VALUE_BYTES_MAX
+} from '../../../base/protocol/limits.ts'
 import type { ReadRecord } from '../../../base/protocol/reads/read.ts'
 import type { ObservedGroup } from '../../routing/calls/types.ts'
 import type { AccessMode, KeyModes } from '../order/key-table.ts'
@@ -20,7 +24,7 @@ import type { Origin } from './log-reads.ts'
 
 /**
  * Steps run in order, and each sees the writes of the earlier ones. They have no `ifRevision`, and
- * a touch is only ever the single step of a fenced write.
+ * no `get` follows a touch.
  */
 export type TransactionStep = DataOperation | { readonly type: 'get'; readonly key: Uint8Array }
 
@@ -209,11 +213,16 @@ export function checkRequestSize(request: TransactionRequest, otherBytes = 0): F
   for (const check of conditions) {
     bytes += check.key.length + (check.type === 'value' ? check.value.length : 0)
   }
+  let touches = 0
   for (const step of [...steps, ...otherwise]) {
     bytes += step.key.length + (step.type === 'get' ? 0 : valueBytesOf(step))
+    if (step.type === 'touch') touches++
   }
+  // A touch writes a stored value again, whose size the client does not know.
+  bytes += touches * VALUE_BYTES_MAX
   if (bytes <= TRANSACTION_BYTES_MAX) return undefined
-  const message = `the transaction has ${bytes} bytes of keys and values`
+  const note = touches === 0 ? '' : `, counting 1 MiB for each of its ${touches} touches`
+  const message = `the transaction has ${bytes} bytes of keys and values${note}`
   return failure('too_large', `${message}; the maximum is ${TRANSACTION_BYTES_MAX}. Split it`)
 }
 

@@ -8,10 +8,7 @@ import { storedBytes, type WrittenPartition } from './write-cost.ts'
 // A transaction keeps its new values in memory until it is decided. Those of a put count towards
 // the size of its request, but a touch takes its value from the store.
 
-/**
- * The most touches in a transaction, so that their values stay within its size limit. The client
- * sends only one.
- */
+/** The most touches in a transaction, so that their values stay within its size limit. */
 const TOUCHES_MAX = Math.floor(TRANSACTION_BYTES_MAX / VALUE_BYTES_MAX)
 /** A log prepares no touch while the values of its undecided transactions have this size. */
 const UNDECIDED_BYTES_MAX = 4 * VALUE_BYTES_MAX
