@@ -30,6 +30,8 @@ export type {
   LockStatus,
   Multiaddr,
   Op,
+  Page,
+  PageOptions,
   PutOptions,
   ReadOptions,
   RedisDatabase,

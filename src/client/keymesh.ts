@@ -35,6 +35,8 @@ import type {
   LockOptions,
   LockStatus,
   Op,
+  Page,
+  PageOptions,
   PutOptions,
   ReadOptions,
   RedisDatabase,
@@ -73,6 +75,7 @@ import { runtimeOf } from './calls/runtime.ts'
 import { traceCalls } from './calls/tracing.ts'
 import { closeGracefully } from './close.ts'
 import { jsonOrText } from './codecs/codecs.ts'
+import { readPage } from './keys/page.ts'
 import { BOUNDS, clearRange, countKeys, countOf } from './keys/ranges.ts'
 import { RedisReader, type RedisReaderDeps } from './keys/redis.ts'
 import {
@@ -383,6 +386,10 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       : () => awaitMap(this.#context, { timeoutMs, signal }).then(queryOf)
     const isPatient = timeout === undefined
     return iterateScan(this.#context, query, { timeoutMs, isPatient, signal, decode })
+  }
+
+  scanPage<T extends V = V>(options: PageOptions = {}): Promise<Page<T>> {
+    return readPage<V, T>(this, this.#namespace, options)
   }
 
   async count(options: CountOptions = {}): Promise<number> {

@@ -197,6 +197,9 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
     options?: CallOptions & { fence?: Fence }
   ): Promise<R>
   outsideTransaction<R>(run: () => R): R
+  scanPage<T extends V = V>(
+    options?: Omit<ScanOptions, 'prefixes' | 'keysOnly'> & { cursor?: string | null | undefined }
+  ): Promise<{ entries: Entry<T>[]; next: string | undefined; previous: string | undefined }>
   count(options?: Bounds & ReadOptions): Promise<number>
   changes<T extends V = V>(options?: ChangesOptions): AsyncIterableIterator<ChangeBatch<T>>
   snapshot(options?: SnapshotOptions): Promise<Snapshot<V>>

@@ -138,6 +138,25 @@ export interface Fence {
 /** Options of `scan`. `timeout` applies to each request, not to the whole scan. */
 export interface ScanOptions extends TxScanOptions, ReadOptions {}
 
+/** Options of `scanPage`. Pass the same range and `reverse` for every page. */
+export interface PageOptions extends Bounds, ReadOptions {
+  /** From another page. A malformed or foreign one is rejected with `invalid_argument`. */
+  cursor?: string | null | undefined
+  /** Default: 100 entries. */
+  limit?: number | undefined
+  /** Selects descending order. */
+  reverse?: boolean | undefined
+}
+
+/** The result of `scanPage`. Cursors never expire, and are not encrypted. */
+export interface Page<V> {
+  readonly entries: Entry<V>[]
+  /** Undefined on the last page. */
+  readonly next: string | undefined
+  /** Undefined on the first page. */
+  readonly previous: string | undefined
+}
+
 /** Options of `count`. `timeout` applies to each request. */
 export interface CountOptions extends Bounds, ReadOptions {}
 
@@ -441,6 +460,8 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   ): AsyncIterableIterator<Entry<T>>
   /** Iterates over a range in byte order, without transferring the values. */
   scan(options: ScanOptions & { keysOnly: true }): AsyncIterableIterator<KeyEntry>
+  /** Reads one page of a scan. */
+  scanPage<T extends V = V>(options?: PageOptions): Promise<Page<T>>
   /** Counts the keys of a range, by default all. The nodes pass over each key of the range. */
   count(options?: CountOptions): Promise<number>
   /**

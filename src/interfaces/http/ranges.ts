@@ -1,20 +1,12 @@
-import { compareBytes, concatBytes, utf8 } from '../../base/protocol/bytes.ts'
+import { utf8 } from '../../base/protocol/bytes.ts'
 import { KEY_BYTES_MAX } from '../../base/protocol/limits.ts'
 import type { KeySpan } from '../../base/protocol/reads/scan.ts'
 import { type KeyRange, resolveRange } from '../../client/calls/arguments.ts'
+import { formatScanCursor, parseScanCursor, spanAhead } from '../../client/keys/scan-cursor.ts'
 import { BadRequest, quoteValue } from './bad-request.ts'
 import { type Encoding, readBase64url } from './url-keys.ts'
 
 const NO_PREFIX = new Uint8Array(0)
-
-// Nodes keep no state for a cursor, so any node can continue a scan. A cursor is the base64url of
-//
-//   version (01) · direction (00 forward, 01 reverse) · bound
-//
-// The bound is the inclusive start of the remaining range, or in reverse its exclusive end.
-
-const VERSION = 1
-const HEAD_BYTES = 2
 
 export function rangeOf(
   query: { readonly prefix?: string; readonly start?: string; readonly end?: string },
@@ -39,30 +31,23 @@ export function decodeBound(text: string, name: string, encoding: Encoding): Uin
 /** `rest` is the range that remains to be scanned. In a reverse scan, `rest.end` must be set. */
 export function encodeCursor(rest: KeySpan, reverse: boolean): string {
   const bound = (reverse ? rest.end : rest.start) ?? new Uint8Array(0)
-  const bytes = concatBytes([Uint8Array.of(VERSION, reverse ? 1 : 0), bound])
-  return Buffer.from(bytes).toString('base64url')
+  return formatScanCursor({ bound, reverse })
 }
 
-/** Throws BadRequest if `cursor` does not match the range and direction. */
-export function remainingSpan(span: KeySpan, cursor: string, reverse: boolean): KeySpan {
-  const bytes = readBase64url(cursor, 'cursor')
-  const [version, direction] = bytes
-  if (bytes.length < HEAD_BYTES || version !== VERSION || (direction ?? 2) > 1) {
-    throw new BadRequest(`cursor must be a cursor returned by a scan, not ${quoteValue(cursor)}`)
-  }
-  if (direction !== (reverse ? 1 : 0)) {
+/** Throws BadRequest if the cursor does not match the range and direction. */
+export function remainingSpan(span: KeySpan, text: string, reverse: boolean): KeySpan {
+  const cursor = parseScanCursor(text)
+  if (cursor === undefined)
+    throw new BadRequest(`cursor must be a cursor returned by a scan, not ${quoteValue(text)}`)
+  if (cursor.reverse !== reverse) {
     throw new BadRequest(
-      `cursor ${quoteValue(cursor)} belongs to a scan in the other direction; use ` +
-        `reverse=${!reverse}`
+      `cursor ${quoteValue(text)} belongs to a scan in the other direction; use reverse=${!reverse}`
     )
   }
-  const bound = bytes.slice(HEAD_BYTES)
-  const { start, end } = span
-  const isInRange = compareBytes(bound, start) >= 0 && (!end || compareBytes(bound, end) <= 0)
-  if (!isInRange)
-    throw new BadRequest(
-      `cursor ${quoteValue(cursor)} belongs to another range; use the same prefix, start and end ` +
-        'for every page'
-    )
-  return reverse ? { start, end: bound } : { start: bound, end }
+  const remaining = spanAhead(cursor, span)
+  if (remaining !== undefined) return remaining
+  throw new BadRequest(
+    `cursor ${quoteValue(text)} belongs to another range; use the same prefix, start and end ` +
+      'for every page'
+  )
 }
