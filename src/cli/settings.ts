@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs'
+import { splitList } from '../base/platform/comma-list.ts'
 import { errorCode, errorMessage } from '../base/platform/errors.ts'
 import { parseDuration } from '../base/platform/units.ts'
 import { InvalidOptions, MissingFile } from '../node/options.ts'
@@ -196,10 +197,9 @@ function findJsonTypeProblem(setting: Setting, value: unknown): string | undefin
   return findTypeProblem(setting, value)
 }
 
-/** Splits at commas and strips quotes, so that both `"a,b"` and `"a","b"` give the same list. */
 function parseList(text: string, source: string): readonly string[] {
-  const items = text.split(',').map((item) => item.replace(/^[\s"']+|[\s"']+$/g, ''))
-  return items.some(Boolean) ? items.filter(Boolean) : fail(`${source}: is empty`)
+  const items = splitList(text)
+  return items.length > 0 ? items : fail(`${source}: is empty`)
 }
 
 function parseCount(text: string, source: string): number {

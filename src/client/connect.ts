@@ -1,3 +1,4 @@
+import { splitList } from '../base/platform/comma-list.ts'
 import { within } from '../base/platform/coroutine.ts'
 import { realClock, systemRandom } from '../base/platform/system.ts'
 import { emitWarning } from '../base/platform/warnings.ts'
@@ -53,11 +54,11 @@ const OPTIONS = [...CLIENT_OPTIONS, 'wait', 'signal']
 /** Options of `connect`, which also accepts a `codec`. */
 export interface ConnectOptions {
   /**
-   * Nodes to connect to first; one reachable node is enough. Default: `127.0.0.1:7101`. With
-   * `ws://` or `wss://` and HTTP addresses, the client uses one WebSocket, as browsers must. A
-   * multiaddr that ends with `/p2p/ID` verifies the identity of its node. Given the nodes of a
-   * source and of its standby, the client uses the cluster that accepts writes. When that changes,
-   * all calls fail with `wrong_cluster`; connect again.
+   * Nodes to connect to first, as an array or separated by commas. One reachable node is enough.
+   * Default: `127.0.0.1:7101`. With `ws://` or `wss://` and HTTP addresses, the client uses one
+   * WebSocket, as browsers must. A multiaddr that ends with `/p2p/ID` verifies the identity of its
+   * node. Given the nodes of a source and of its standby, the client uses the cluster that accepts
+   * writes. When that changes, all calls fail with `wrong_cluster`; connect again.
    */
   seeds?: Multiaddr | readonly Multiaddr[] | undefined
   /**
@@ -318,7 +319,7 @@ function connectorFor({ seeds, token, clusterKey }: ConnectOptions): Connector {
     throw invalid(
       'seeds must be an address such as /ip4/127.0.0.1/tcp/7101, or an array of addresses'
     )
-  const list = [seeds].flat().map(String)
+  const list = [seeds].flat().map(String).flatMap(splitList)
   if (list.length === 0)
     throw invalid('seeds is empty; pass at least one address, such as /ip4/127.0.0.1/tcp/7101')
   const options = { seeds: list, token, clusterKey }

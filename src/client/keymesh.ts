@@ -206,8 +206,10 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   readonly #client: Client<V>
   readonly #context: CallContext
   readonly #namespace: Namespace<V>
+  readonly #isView: boolean
 
-  constructor(client: Client<V>) {
+  constructor(client: Client<V>, isView = false) {
+    this.#isView = isView
     this.#client = client
     this.#context = client.context
     this.#namespace = client.namespace
@@ -242,7 +244,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       keys.map((key) => this.#namespace.fullKey(key)),
       checked
     )
-    return decoders.map((decoder, i) => decoder.entry<T>(records[i])?.value)
+    return decoders.map((decoder, i) => records[i] && decoder.value<T>(records[i]))
   }
 
   async has(key: Key, options?: GetOptions): Promise<boolean> {
@@ -412,7 +414,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMesh<W> {
     const namespace = this.#namespace.child(prefix, options)
-    return new KeyMeshClient({ ...this.#client, namespace })
+    return new KeyMeshClient({ ...this.#client, namespace }, true)
   }
 
   redis(database?: number): RedisDatabase {
@@ -436,10 +438,15 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
       throw invalid('the option "within" must be a lock on the same key')
     }
     const call = { timeoutMs: timeout ?? this.#client.timeoutMs, isPatient: !timeout }
+    const { locks } = this.#context
     const { grant } = await toPromise(signal, (done: (outcome: LockOutcome) => void) =>
-      this.#context.locks.acquire({ ...request, key: fullKey }, call, done)
+      locks.acquire({ ...request, key: fullKey }, call, (outcome) =>
+        done(
+          outcome.ok ? outcome : { ...outcome, failure: locks.explain(fullKey, outcome.failure) }
+        )
+      )
     )
-    return new LockHandle(keyCopy, this.#context.locks.hold(grant, call))
+    return new LockHandle(keyCopy, locks.hold(grant, call))
   }
 
   async lockStatus(key: Key, options?: CallOptions): Promise<LockStatus> {
@@ -465,7 +472,7 @@ class KeyMeshClient<V> implements KeyMesh<V>, Pick<KeyMesh<V>, DataOperation['ty
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.close()
+    return this.#isView ? Promise.resolve() : this.close()
   }
 
   /** Validates the options, and throws `closed` if the client has been closed. */

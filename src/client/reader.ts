@@ -39,8 +39,10 @@ export function openReader<V>(backend: ReaderBackend, codec: Codec<V>): KeyMeshR
 class ReaderClient<V> implements KeyMeshReader<V> {
   readonly #backend: ReaderBackend
   readonly #internals: ReaderInternals<V>
+  readonly #isView: boolean
 
-  constructor(backend: ReaderBackend, internals: ReaderInternals<V>) {
+  constructor(backend: ReaderBackend, internals: ReaderInternals<V>, isView = false) {
+    this.#isView = isView
     this.#backend = backend
     this.#internals = internals
   }
@@ -67,7 +69,7 @@ class ReaderClient<V> implements KeyMeshReader<V> {
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): KeyMeshReader<W> {
     const namespace = this.#internals.namespace.child(prefix, options)
-    return new ReaderClient(this.#backend, { ...this.#internals, namespace })
+    return new ReaderClient(this.#backend, { ...this.#internals, namespace }, true)
   }
 
   close(): Promise<void> {
@@ -77,7 +79,7 @@ class ReaderClient<V> implements KeyMeshReader<V> {
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.close()
+    return this.#isView ? Promise.resolve() : this.close()
   }
 
   async #read<T extends V>(key: Key, options?: GetOptions): Promise<Entry<T> | undefined> {

@@ -61,8 +61,9 @@ function formatExact(
 }
 
 /**
- * Parses a duration such as `500ms`, `1.5h` or `1h30m` (largest unit first) into milliseconds.
- * Returns undefined for invalid text, including a number without a unit, which is ambiguous.
+ * Parses a duration such as `500ms`, `1.5h` or `1h30m` (largest unit first) into milliseconds,
+ * rounded up. Returns undefined for invalid text, including a number without a unit, which is
+ * ambiguous.
  */
 export function parseDuration(text: string): number | undefined {
   let ms = 0
@@ -76,5 +77,5 @@ export function parseDuration(text: string): number | undefined {
     ms += Number((Number(digits) * unitMs).toPrecision(15))
     last = unitMs
   }
-  return text !== '' && Number.isSafeInteger(ms) ? ms : undefined
+  return text !== '' && ms <= Number.MAX_SAFE_INTEGER ? Math.ceil(ms) : undefined
 }

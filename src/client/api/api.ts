@@ -442,11 +442,6 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   /**
    * Calls `run`, and returns its result. The calls that `run` makes belong to no transaction, even
    * inside a callback of `transaction`. They take effect at once, and again in every attempt.
-   * @example
-   * await kv.transaction(async (tx) => {
-   *   await kv.outsideTransaction(() => kv.increment('attempts'))
-   *   tx.increment('sales')
-   * })
    */
   outsideTransaction<R>(run: () => R): R
   /**
@@ -517,7 +512,8 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
   lockStatus(key: Key, options?: CallOptions): Promise<LockStatus>
   /**
    * Returns a view that shares this connection, prepends `prefix` to every key, and strips it from
-   * results. The view inherits the codec unless `options.codec` is set.
+   * results. The view inherits the codec unless `options.codec` is set. Disposing of it does
+   * nothing.
    */
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> | undefined }): KeyMesh<W>
   /**

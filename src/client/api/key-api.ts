@@ -41,7 +41,7 @@ export interface Entry<V> {
    * surrogate U+DA00 plus that byte, so the text is unique and works as a `Key`.
    */
   readonly key: string
-  /** The key as bytes, without the namespace prefix. */
+  /** The key as bytes, without the namespace prefix. `JSON.stringify` omits it. */
   readonly keyBytes: Uint8Array
   /** The value, decoded by the codec. */
   readonly value: V

@@ -191,10 +191,23 @@ export function checkTouch(key: Uint8Array, ttl: unknown): DataOperation & { typ
 }
 
 function checkTtl(ttl: unknown): number {
-  const checked = checkInteger(ttl, 'ttl', 1, TTL_MS_MAX)
+  const checked = checkLifetime(ttl, 'ttl', 1, TTL_MS_MAX)
   if (checked === undefined)
     throw invalid('ttl is missing; pass milliseconds, or null for no expiry')
   return checked
+}
+
+/** Rounds a fraction up, so that nothing expires earlier than it was asked to. */
+export function checkLifetime(
+  value: unknown,
+  name: string,
+  min: number,
+  max: number
+): number | undefined {
+  if (value === undefined) return undefined
+  const ms = typeof value === 'number' ? Math.ceil(value) : Number.NaN
+  if (ms >= min && ms <= max) return ms
+  throw invalid(`${name} must be from ${min} to ${max} ms, not ${describeArgument(value)}`)
 }
 
 export function checkTimeout(timeout: unknown): number | undefined {

@@ -80,6 +80,17 @@ export class Namespace<V> {
   }
 }
 
+const TO_JSON: PropertyDescriptor = {
+  value(this: KeyEntry) {
+    const { keyBytes: _, ...readable } = this
+    return readable
+  }
+}
+
+/** Makes `JSON.stringify` omit `keyBytes`. The entry remains a plain object. */
+export const withJsonForm = <E extends KeyEntry>(entry: E): E =>
+  Object.defineProperty(entry, 'toJSON', TO_JSON)
+
 /** Converts the records of one key to public entries, which omit the namespace prefix. */
 class EntryDecoder<V> {
   readonly #codec: Codec<V>
@@ -99,7 +110,7 @@ class EntryDecoder<V> {
     const { revision, expiresInMs } = record
     const value = this.value<T>(record)
     const entry = { key: this.#text, keyBytes: this.#bytes ?? keyPart(this.#text), value, revision }
-    return expiresInMs === undefined ? entry : { ...entry, expiresIn: expiresInMs }
+    return withJsonForm(expiresInMs === undefined ? entry : { ...entry, expiresIn: expiresInMs })
   }
 
   /**
@@ -118,14 +129,15 @@ class EntryDecoder<V> {
       const value = (): never => {
         throw withCallers(mapError(error))
       }
-      const entry = { key, keyBytes, value: undefined, ...metadata }
+      const entry = withJsonForm({ key, keyBytes, value: undefined, ...metadata })
       return Object.defineProperty(entry, 'value', { get: value, enumerable: true }) as never
     }
   }
 
   keyEntry({ revision, expiresInMs }: ReadRecord): KeyEntry {
     const expiry = expiresInMs === undefined ? {} : { expiresIn: expiresInMs }
-    return { key: this.#text, keyBytes: this.#bytes ?? keyPart(this.#text), revision, ...expiry }
+    const keyBytes = this.#bytes ?? keyPart(this.#text)
+    return withJsonForm({ key: this.#text, keyBytes, revision, ...expiry })
   }
 
   /** Throws UndecodableError. */

@@ -67,8 +67,10 @@ class SnapshotView<V> implements Snapshot<V> {
   readonly cursor: string | undefined
   readonly #open: OpenSnapshot
   readonly #namespace: Namespace<V>
+  readonly #isView: boolean
 
-  constructor(open: OpenSnapshot, namespace: Namespace<V>) {
+  constructor(open: OpenSnapshot, namespace: Namespace<V>, isView = false) {
+    this.#isView = isView
     const { stamp, cuts } = open.moment
     const time =
       stamp === undefined ? Math.max(...cuts.map((cut) => cut.time)) : timeOfMoment(stamp)
@@ -120,7 +122,7 @@ class SnapshotView<V> implements Snapshot<V> {
   }
 
   namespace<W = V>(prefix: Key, options?: { codec?: Codec<W> }): Snapshot<W> {
-    return new SnapshotView(this.#open, this.#namespace.child(prefix, options))
+    return new SnapshotView(this.#open, this.#namespace.child(prefix, options), true)
   }
 
   close(): Promise<void> {
@@ -128,7 +130,7 @@ class SnapshotView<V> implements Snapshot<V> {
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.close()
+    return this.#isView ? Promise.resolve() : this.close()
   }
 
   async #read<T extends V>(

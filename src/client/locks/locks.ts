@@ -16,6 +16,7 @@ import type { Fence, KeyMesh, Lock, LockOptions, LockStatus } from '../api/api.t
 import type { Key } from '../api/key-api.ts'
 import {
   checkInteger,
+  checkLifetime,
   checkNames,
   checkSignal,
   checkTimeout,
@@ -118,7 +119,7 @@ export function checkLockOptions(options: LockOptions = {}) {
   const { ttl, wait, shared = limit !== undefined, owner = '' } = options
   if (typeof shared !== 'boolean') throw invalid('shared must be true or false')
   if (!shared && limit !== undefined) throw invalid('a lock with a limit is shared; omit shared')
-  const ttlMs = checkInteger(ttl, 'ttl', LOCK_TTL_MS_MIN, LOCK_TTL_MS_MAX) ?? LOCK_TTL_MS_DEFAULT
+  const ttlMs = checkLifetime(ttl, 'ttl', LOCK_TTL_MS_MIN, LOCK_TTL_MS_MAX) ?? LOCK_TTL_MS_DEFAULT
   const [signal, timeout] = [checkSignal(options.signal), checkTimeout(options.timeout)]
   const waitMs = checkWait(wait)
   const request = { isInternal: false, shared, limit, ttlMs, waitMs, owner: checkOwner(owner) }

@@ -16,7 +16,7 @@ import {
   groupsOf
 } from '../calls/arguments.ts'
 import type { ReaderInternals } from '../calls/internals.ts'
-import type { Namespace } from '../calls/namespace.ts'
+import { type Namespace, withJsonForm } from '../calls/namespace.ts'
 import { checkMoment } from '../operations/moments/moment-cursor.ts'
 import { type OpenWatch, openWatch, type WatchItem } from '../operations/watches/open-watch.ts'
 import type { WatchSpec } from '../operations/watches/watcher.ts'
@@ -120,7 +120,7 @@ export function decodeEvent<V, T extends V>(
   }
   if (value === undefined) {
     const { key, keyBytes } = decoder.keyEntry({ value: NO_VALUE, revision })
-    return { type: 'delete', key, keyBytes, revision, expired, ...common }
+    return withJsonForm({ type: 'delete', key, keyBytes, revision, expired, ...common } as const)
   }
   const record = attributes === undefined ? { value, revision } : { value, revision, attributes }
   return Object.assign(entryOf(record), { type: 'put' } as const, common)

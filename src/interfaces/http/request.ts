@@ -3,7 +3,7 @@ import { TIMEOUT_MS_DEFAULT } from '../../base/protocol/limits.ts'
 import type { Backend } from '../backend/backend.ts'
 import { SESSION_HEADERS } from './api/schemas.ts'
 import { API, type EndpointName } from './api/table.ts'
-import type { Endpoint, IntegerSchema, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
+import type { Endpoint, NumberSchema, ParameterSchema, Parameters, ValuesOf } from './api/types.ts'
 import { BadRequest, quote, quoteValue, truncate } from './bad-request.ts'
 import type { HttpRequest } from './exchange.ts'
 import { parseTraceId } from './tracing.ts'
@@ -165,7 +165,7 @@ export function headerReader<P extends Parameters>(
 }
 
 function parameterReader(schema: ParameterSchema): ParameterReader {
-  if (schema.type === 'integer') return integerReader(schema)
+  if ('minimum' in schema) return numberReader(schema)
   if (schema.type === 'boolean') {
     return (name, text) => {
       if (text === 'true' || text === 'false') return text === 'true'
@@ -185,12 +185,14 @@ function parameterReader(schema: ParameterSchema): ParameterReader {
   }
 }
 
-function integerReader({ minimum, maximum, title }: IntegerSchema): ParameterReader {
+function numberReader({ type, minimum, maximum, title }: NumberSchema): ParameterReader {
+  const [pattern, noun] =
+    type === 'integer' ? [/^-?\d+$/, 'a whole number'] : [/^-?\d+(\.\d+)?$/, 'a number']
   return (name, text) => {
-    const value = /^-?\d+$/.test(text) ? Number(text) : Number.NaN
+    const value = pattern.test(text) ? Number(text) : Number.NaN
     if (value >= minimum && value <= maximum) return value
     const problem = Number.isNaN(value)
-      ? `${quoteValue(text)} is not a whole number`
+      ? `${quoteValue(text)} is not ${noun}`
       : `${truncate(text)} is too ${value < minimum ? 'small' : 'large'}`
     throw new BadRequest(`${name} must be ${title}; ${problem}`)
   }

@@ -82,7 +82,7 @@ function stepOf(json: JsonStep, location: string, encoding: Encoding): Transacti
 export function putExpiryOf({ ttl, keepTtl }: Pick<JsonStep, 'ttl' | 'keepTtl'>): PutExpiry {
   if (ttl === undefined) return keepTtl ? { keepTtl } : {}
   if (keepTtl) throw new BadRequest('keepTtl and ttl cannot be combined')
-  return { ttlMs: ttl }
+  return { ttlMs: Math.ceil(ttl) }
 }
 
 /** Throws BadRequest. */
@@ -93,7 +93,13 @@ export function incrementOf(
   const bounds = { ...(min === undefined ? {} : { min }), ...(max === undefined ? {} : { max }) }
   const problem = boundsProblem(bounds)
   if (problem !== undefined) throw new BadRequest(problem)
-  return { type: 'increment', key, by, ...(ttl === undefined ? {} : { ttlMs: ttl }), ...bounds }
+  return {
+    type: 'increment',
+    key,
+    by,
+    ...(ttl === undefined ? {} : { ttlMs: Math.ceil(ttl) }),
+    ...bounds
+  }
 }
 
 function asKey(json: JsonBytes | undefined, location: string, encoding: Encoding): Uint8Array {

@@ -5,7 +5,7 @@ import { shareClasses } from '../../base/platform/package-copies.ts'
 import { errorOf, failure, invalid } from '../../base/protocol/errors.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
-import { checkInteger, checkNames } from '../../client/calls/arguments.ts'
+import { checkLifetime, checkNames } from '../../client/calls/arguments.ts'
 import { type Announcements, NEW_CLIENTS } from './announcements.ts'
 import type { Emitter, EmitterOptions, Listener, Message } from './api.ts'
 import type { Broker } from './broker.ts'
@@ -72,7 +72,7 @@ export class ClusterEmitter implements Emitter {
 
   constructor(kv: KeyMesh, options: EmitterOptions) {
     checkNames(options, ['prefix', 'timeout', 'retention', ...SYNTAX_OPTIONS])
-    const retentionMs = checkInteger(options.retention, 'retention', RETENTION_MS_MIN, TTL_MS_MAX)
+    const retentionMs = checkLifetime(options.retention, 'retention', RETENTION_MS_MIN, TTL_MS_MAX)
     const store = new Store(kv, options)
     this.prefix = store.prefix
     this.#separator = options.separator ?? MQTT_SYNTAX.separator

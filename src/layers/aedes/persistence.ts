@@ -2,7 +2,7 @@ import { Readable } from 'node:stream'
 import { invalid } from '../../base/protocol/errors.ts'
 import { TTL_MS_MAX } from '../../base/protocol/limits.ts'
 import type { KeyMesh } from '../../client/api/api.ts'
-import { checkInteger, checkNames } from '../../client/calls/arguments.ts'
+import { checkLifetime, checkNames } from '../../client/calls/arguments.ts'
 import { checkVersion } from '../../client/calls/internals.ts'
 import { Announcements } from './announcements.ts'
 import type {
@@ -62,7 +62,7 @@ export class ClusterPersistence implements Persistence {
 
   constructor(kv: KeyMesh, options: PersistenceOptions) {
     checkNames(options, ['prefix', 'timeout', 'queueTtl'])
-    this.#queueTtl = checkInteger(options.queueTtl, 'queueTtl', 1, TTL_MS_MAX)
+    this.#queueTtl = checkLifetime(options.queueTtl, 'queueTtl', 1, TTL_MS_MAX)
     this.#store = new Store(kv, options)
     this.#subscriptions = new Subscriptions(this.#store)
     this.#grants = new Grants(this.#store, this.#subscriptions)

@@ -78,7 +78,7 @@ function checkOptions(options: IssueOptions) {
   if (malformed !== undefined) throw invalid(`${malformed} must be an array of well-formed strings`)
   if (read.length + write.length + lock.length === 0)
     throw invalid('a token needs at least one prefix; pass read, write or lock')
-  if (!Number.isInteger(ttl) || ttl < TTL_MS_MIN || ttl > VISITOR_TTL_MS_MAX)
-    throw invalid(`ttl must be a whole number of ms from ${TTL_MS_MIN} to ${VISITOR_TTL_MS_MAX}`)
+  if (!Number.isFinite(ttl) || ttl < TTL_MS_MIN || ttl > VISITOR_TTL_MS_MAX)
+    throw invalid(`ttl must be a number of ms from ${TTL_MS_MIN} to ${VISITOR_TTL_MS_MAX}`)
   return { subject, ttl, reads, write, lock }
 }

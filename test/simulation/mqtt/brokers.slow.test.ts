@@ -205,7 +205,7 @@ scenario('oversized input disconnects only its client', async ({ a, b, sensor })
 
 scenario('wrong options and foreign keys are refused', async ({ kv, start }) => {
   expect(() => emitter(Promise.resolve(kv) as never)).toThrow('must be a KeyMesh client')
-  expect(() => emitter(kv, { retention: 5 })).toThrow('retention must be an integer from 1000')
+  expect(() => emitter(kv, { retention: 5 })).toThrow('retention must be from 1000')
   expect(() => persistence(kv, { ttl: 5 } as never)).toThrow('ttl')
   await kv.put('used/key', 1)
   const mq = emitter(kv, { prefix: 'used/' })

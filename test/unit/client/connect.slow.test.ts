@@ -43,7 +43,7 @@ test('the error lists every seed with its failure', async () => {
   const { port } = silent.address() as AddressInfo
   const mute = `/ip4/127.0.0.1/tcp/${port}`
   const start = performance.now()
-  const failed = connect({ seeds: [DEAD_ADDRESS, mute], timeout: 500 })
+  const failed = connect({ seeds: `${DEAD_ADDRESS}, ${mute},`, timeout: 500 })
   await expect(failed).rejects.toThrow(`${DEAD_ADDRESS}: refused`)
   await expect(failed).rejects.toThrow(`${mute}: no answer yet`)
   expect(performance.now() - start).toBeLessThan(5_000)
@@ -81,12 +81,7 @@ test('invalid options are rejected before dialling', async () => {
     await expect(connect(wrong({ codec }))).rejects.toMatchObject(refused)
   }
   const unlike = ['/ip4/127.0.0.1', '/ip4/999.1.1.1/tcp/1', '/foo/bar', '/ip4/127.0.0.1/tcp/99999']
-  const others = [
-    '/ip4/127.0.0.1/udp/5',
-    `${DEAD_ADDRESS}/p2p/zzz`,
-    '/ip4/127.0.0.1/tcp/0',
-    `${DEAD_ADDRESS} `
-  ]
+  const others = ['/ip4/127.0.0.1/udp/5', `${DEAD_ADDRESS}/p2p/zzz`, '/ip4/127.0.0.1/tcp/0']
   for (const seeds of [...unlike, ...others]) {
     const message = expect.stringContaining(seeds)
     await expect(connect({ seeds: [DEAD_ADDRESS, seeds] })).rejects.toMatchObject({

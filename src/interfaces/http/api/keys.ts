@@ -160,7 +160,7 @@ export const KEY_ENDPOINTS = {
     body: jsonBody(
       strictObject(['ttl'], {
         ttl: {
-          type: ['integer', 'null'],
+          type: ['number', 'null'],
           minimum: ttl.minimum,
           maximum: ttl.maximum,
           title: `${ttl.title} or null`,

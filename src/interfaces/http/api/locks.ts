@@ -10,6 +10,7 @@ import {
   GET,
   jsonBody,
   KEY_QUERY,
+  lifetime,
   optionalJsonBody,
   respondsWith,
   SESSION_HEADERS,
@@ -56,11 +57,10 @@ const limit = wholeNumber(
   'Makes the lock a semaphore with at most this many holders. All must name the same.'
 )
 
-const ttl = wholeNumber(
+const ttl = lifetime(
   LOCK_TTL_MS_MIN,
   LOCK_TTL_MS_MAX,
-  'The lock expires this many ms after the request was sent, unless it is renewed.',
-  { unit: 'milliseconds' }
+  'The lock expires this many ms after the request was sent, unless it is renewed.'
 )
 
 const LOCK_BODY = optionalJsonBody({
@@ -98,6 +98,7 @@ const HEADERS = ['keymesh-session'] as const
 
 const grantedTtl = {
   ...ttl,
+  type: 'integer',
   minimum: 0,
   description: "The TTL in ms. It is shorter than requested if a visitor's token expires earlier."
 } as const

@@ -15,11 +15,10 @@ export const revision = {
   description: 'The revision of the key; it increases with every write.'
 } as const
 
-export const ttl = wholeNumber(
+export const ttl = lifetime(
   1,
   TTL_MS_MAX,
-  'The time to live in ms. By default the key does not expire.',
-  { unit: 'milliseconds' }
+  'The time to live in ms. By default the key does not expire.'
 )
 
 export const expiresIn = countField('The remaining TTL in ms, if the key has one.')
@@ -213,6 +212,12 @@ export function wholeNumber<const O extends { unit?: string; default?: number }>
 ) {
   const title = `a whole number${unit ? ` of ${unit}` : ''} from ${minimum} to ${maximum}`
   return { type: 'integer', minimum, maximum, ...rest, title, description } as const
+}
+
+/** A TTL may have a fraction, which its route rounds up. */
+export function lifetime(minimum: number, maximum: number, description: string) {
+  const title = `a number of milliseconds from ${minimum} to ${maximum}`
+  return { type: 'number', minimum, maximum, title, description } as const
 }
 
 export const pathParameter = <const S>(name: string, description: string, schema: S) =>

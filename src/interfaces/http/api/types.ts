@@ -11,8 +11,8 @@ interface Described {
   readonly description?: string
 }
 
-export interface IntegerSchema extends Described {
-  readonly type: 'integer'
+export interface NumberSchema extends Described {
+  readonly type: 'integer' | 'number'
   readonly title: string
   readonly minimum: number
   readonly maximum: number
@@ -36,12 +36,12 @@ interface BooleanSchema extends Described {
   readonly default?: boolean
 }
 
-export type ParameterSchema = IntegerSchema | EnumSchema | StringSchema | BooleanSchema
+export type ParameterSchema = NumberSchema | EnumSchema | StringSchema | BooleanSchema
 
 /** Schemas by parameter name. Header names are in lower case. */
 export type Parameters = Readonly<Record<string, ParameterSchema>>
 
-type ValueOf<S> = S extends { readonly type: 'integer' }
+type ValueOf<S> = S extends { readonly type: 'integer' | 'number' }
   ? number
   : S extends { readonly type: 'boolean' }
     ? boolean

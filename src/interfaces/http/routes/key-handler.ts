@@ -77,8 +77,8 @@ export function writeOf(
     case 'increment':
       return incrementOf(key, readIncrement(body))
     case 'touch': {
-      const { ttl: ttlMs } = readTouch(body)
-      return ttlMs === null ? { type: 'touch', key } : { type: 'touch', key, ttlMs }
+      const { ttl } = readTouch(body)
+      return ttl === null ? { type: 'touch', key } : { type: 'touch', key, ttlMs: Math.ceil(ttl) }
     }
   }
 }

@@ -48,7 +48,7 @@ function lock(call: EndpointCall<'lock'>): void {
   if (!shared && limit !== undefined)
     throw new BadRequest('a lock with a limit is shared; omit shared')
   const owner = ownerOf(json.owner)
-  const spec = { key, isInternal: false, shared, limit, ttlMs: ttl, waitMs: wait, owner }
+  const spec = { key, isInternal: false, shared, limit, ttlMs: Math.ceil(ttl), waitMs: wait, owner }
   const idempotency = idempotentRequestOf(call, key, { ttl, shared, owner, limit })
   const run: Change['run'] = (finish) =>
     idempotency === undefined
@@ -60,7 +60,7 @@ function lock(call: EndpointCall<'lock'>): void {
 function keepLock(call: EndpointCall<'keepLock'>): void {
   const { backend, key } = call
   const { token, ttl } = call.json()
-  const renewal = { key, isInternal: false, number: token, ttlMs: ttl }
+  const renewal = { key, isInternal: false, number: token, ttlMs: ttl && Math.ceil(ttl) }
   const idempotency = idempotentRequestOf(call, key, { token, ttl })
   const options = { ...call.options, ...onceOf(backend, idempotency) }
   serveChange(call, { idempotency, run: (finish) => renewLock(backend, renewal, options, finish) })

@@ -48,7 +48,7 @@ test('rounded sizes and durations have about two digits', () => {
 })
 
 test('decimal fractions are accepted, and sizes are rounded to whole bytes', () => {
-  expect(['1.1h', '2.01s'].map(parseDuration)).toEqual([3_960_000, 2_010])
+  expect(['1.1h', '2.01s', '1.2341s'].map(parseDuration)).toEqual([3_960_000, 2_010, 1_235])
   expect(['4.1MB', '1.2MiB'].map(parseSize)).toEqual([4_100_000, 1_258_291])
 })
 
@@ -69,7 +69,7 @@ test.each([
 })
 
 test.each([
-  ...['', '10', 's', '10S', ' 10s', '-1s', '+1s', '1e3ms', '1w', '30m1h', '1m1m', '1h30', '0.5ms'],
+  ...['', '10', 's', '10S', ' 10s', '-1s', '+1s', '1e3ms', '1w', '30m1h', '1m1m', '1h30'],
   '999999999999d'
 ])('%o is not a duration', (text) => {
   expect(parseDuration(text)).toBeUndefined()

@@ -132,7 +132,7 @@ test.each([
   ['{"ops":[{"put":"a","value":"b","tll":5}]}', 'unknown field "tll" in ops.0'],
   [
     '{"ops":[{"put":"a","value":"b","ttl":0}]}',
-    /^ops.0.ttl must be a whole number of milliseconds from 1 to/
+    /^ops.0.ttl must be a number of milliseconds from 1 to/
   ],
   ['{"ops":[{"increment":"a","by":0.5}]}', 'ops.0.by must be a safe integer, not 0.5'],
   ['{"ops":[{"put":"a","value":1}]}', `ops.0.value ${VALUE}, not 1`],

@@ -159,6 +159,15 @@ test('a conflict and not_a_number name their key', async () => {
   ])
 })
 
+test('a TTL with a fraction is rounded up', async () => {
+  const responses = [
+    await send('PUT /v1/kv/a?ttl=60000.25'),
+    await send('POST /v1/kv/a/touch', { body: '{"ttl":70000.25}' })
+  ]
+  const ttls = responses.map(({ headers }) => headers['keymesh-expires-in'])
+  expect(ttls).toEqual(['60001', '70001'])
+})
+
 test('a repeated If-Match is rejected, and a late one is not dropped', async () => {
   const url = new URL('/v1/kv/a', server.url)
   const headers = new Headers([
@@ -242,10 +251,7 @@ test.each([
 })
 
 test.each([
-  [
-    '{"ttl":0}',
-    /ttl must be a whole number of milliseconds from 1 to 31622400000000 or null, not 0/
-  ],
+  ['{"ttl":0}', /ttl must be a number of milliseconds from 1 to 31622400000000 or null, not 0/],
   ['{"ttl":"5"}', /ttl must be/],
   ['{"ttl":5,"value":1}', /unknown field "value"/],
   ['5', /not a JSON object/],
@@ -375,11 +381,11 @@ test('every endpoint in /openapi.json is routed', async () => {
   }
 })
 
-const TTL = 'ttl must be a whole number of milliseconds from 1 to 31622400000000'
+const TTL = 'ttl must be a number of milliseconds from 1 to 31622400000000'
 
 test.each([
-  ['PUT /v1/kv/a?ttl=1h30m', `${TTL}; '1h30m' is not a whole number`],
-  ['PUT /v1/kv/a?ttl=', `${TTL}; '' is not a whole number`],
+  ['PUT /v1/kv/a?ttl=1h30m', `${TTL}; '1h30m' is not a number`],
+  ['PUT /v1/kv/a?ttl=', `${TTL}; '' is not a number`],
   ['PUT /v1/kv/a?ttl=0', `${TTL}; 0 is too small`],
   ['PUT /v1/kv/a?ttl=-5', `${TTL}; -5 is too small`],
   ['PUT /v1/kv/a?ttl=31622400000001', `${TTL}; 31622400000001 is too large`],

@@ -231,7 +231,7 @@ test('backend failures are returned unchanged', async () => {
 })
 
 test.each([
-  ['POST /v1/locks/a', { ttl: 99 }, {}, /ttl must be a whole number of milliseconds from 100/],
+  ['POST /v1/locks/a', { ttl: 99 }, {}, /ttl must be a number of milliseconds from 100/],
   ['POST /v1/locks/a', { wait: -1 }, {}, /wait must be a whole number of milliseconds from 0/],
   [
     'POST /v1/locks/a',
