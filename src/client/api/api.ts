@@ -337,7 +337,7 @@ export interface Tx<V = unknown> {
   delete(key: Key): void
   /** Scans a range, and deletes its keys at the commit. */
   clear(range: Range): Promise<Cleared>
-  /** Sets or removes a TTL at the commit, which fails with `not_found` if the key is missing. */
+  /** Sets or removes a TTL at the commit. A missing key causes `not_found`. */
   touch(key: Key, ttl: number | null): void
   /**
    * Adds `by` to a counter at the commit, without reading it first. The bounds are checked then
@@ -402,11 +402,7 @@ export interface KeyMesh<V = unknown> extends AsyncDisposable {
    * and gets a new revision. Rejects with `not_found` if the key does not exist.
    */
   touch(key: Key, ttl: number | null, options?: TouchOptions): Promise<Written>
-  /**
-   * Applies up to 1,024 writes atomically, across partitions. Returns one result per write.
-   * @example
-   * await kv.batch([{ put: 'a', value: 1 }, { delete: 'b' }, { increment: 'n' }])
-   */
+  /** Applies up to 1,024 writes atomically, across partitions. Returns one result per write. */
   batch<const O extends readonly OneOf<Op<V>>[]>(
     ops: O,
     options?: TransactionOptions
