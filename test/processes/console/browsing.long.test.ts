@@ -105,6 +105,18 @@ test('rows are paged in the order of any index, and found by its first column', 
   })
 })
 
+test('a date without a time finds the rows of its day, or its text', async () => {
+  const table = await openOrders('days/')
+  const times = ['04T23:59:59.999', '05T00:00', '05T12:00', '05T23:59:59.999', '06T00:00']
+  const dates = times.map((time) => new Date(`2026-01-${time}Z`))
+  await table.insertMany(dates.map((at, i) => ({ ...order(i), at, customer: `2026-01-0${i}` })))
+  const search = (index: string, day: string) =>
+    idsByPage(`prefix=days/&index=${index}&equals=${day}&limit=2`)
+  expect(await search('byTime', '2026-01-05')).toEqual([[1, 2], [3]])
+  expect(await search('byTime', '2026-13-05')).toEqual([[]])
+  expect(await search('byCustomer', '2026-01-04')).toEqual([[4]])
+})
+
 test.each([
   ['tables/none/rows', 'not_found'],
   ['tables/orders/rows?index=none', 'not_found'],

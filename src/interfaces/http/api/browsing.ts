@@ -62,7 +62,7 @@ export const BROWSING_API = {
         'a value',
         'Only the rows with this value in the first column of the index or primary key. It ' +
           'matches a string, and the number, boolean, ISO date, `null`, `""` or ' +
-          '`{"base64":"…"}` that it spells.'
+          '`{"base64":"…"}` that it spells. A date without a time matches its whole day in UTC.'
       ),
       reverse: { type: 'boolean', description: 'Sorts in descending order.' },
       after: text('a cursor', 'The `next` field of the previous page.'),

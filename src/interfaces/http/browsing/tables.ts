@@ -22,6 +22,7 @@ import { rowJson } from '../row-json.ts'
 import type { Reading } from './reading.ts'
 
 const PAGE_BYTES_MAX = 1024 * 1024
+const DAY_MS = 86_400_000
 
 type RowQuery = ValuesOf<typeof BROWSING_API.listRows.query>
 
@@ -41,7 +42,8 @@ export async function listRows(reading: Reading, name: string, query: RowQuery):
     const message = `the table ${name} has no index ${quoteValue(index ?? '')}`
     throw errorOf(failure('not_found', message))
   }
-  const where = equals === undefined ? {} : { [orderBy[0]]: { in: valuesSpelled(equals) } }
+  const condition = equals !== undefined && (await conditionOf(reading, table, orderBy, equals))
+  const where = condition ? { [orderBy[0]]: condition } : {}
   const selection = { where, orderBy, reverse, after: after || undefined }
   const page = { limit, bytesMax: PAGE_BYTES_MAX, format: rowJson }
   const { rows, next } = await readStoredPage(table, selection, page, call)
@@ -56,6 +58,27 @@ async function openStore({ kv, call }: Reading, prefix = PREFIX_DEFAULT): Promis
   if (marker === undefined || utf8Text(marker) !== markerOf(LAYOUT))
     await isClaimed(kv, prefix, LAYOUT, call)
   return store
+}
+
+/** A date without a time selects its whole day, if the first column has any date on that day. */
+async function conditionOf(
+  { call }: Reading,
+  table: StoredTable,
+  orderBy: readonly string[],
+  text: string
+): Promise<object> {
+  const spelled = { in: valuesSpelled(text) }
+  const start = /^\d{4}-\d\d-\d\d$/.test(text) ? Date.parse(text) : Number.NaN
+  if (Number.isNaN(start)) return spelled
+  const day = { gte: new Date(start), lt: new Date(start + DAY_MS) }
+  const query = { where: { [orderBy[0] as string]: day }, orderBy }
+  const { rows } = await readStoredPage(
+    table,
+    query,
+    { limit: 1, bytesMax: 1, format: rowJson },
+    call
+  )
+  return rows.length > 0 ? day : spelled
 }
 
 /** The values that `text` can stand for. The catalogue does not know the types of columns. */
