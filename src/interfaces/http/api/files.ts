@@ -98,6 +98,7 @@ export const FILE_ENDPOINTS = {
         type: 'boolean',
         description: 'For a folder: also list the files in all subfolders.'
       },
+      raw: { type: 'boolean', description: 'For a file: omit its Content-Encoding header.' },
       after: text('a path', 'For a folder: the `next` field of the previous page.'),
       limit: LIST_LIMIT
     },

@@ -73,7 +73,8 @@ const PAGE = strictObject(['entries'], {
       value: { ...bytes, description: 'Absent with `keysOnly` or `delimiter`.' },
       revision,
       ...LISTED_ENTRY_FIELDS,
-      expiresIn
+      expiresIn,
+      leased: { const: true, description: 'Only with `leases`: the key is leased to a lock.' }
     })
   },
   ...LISTING_FIELDS,
@@ -96,6 +97,7 @@ export const SCAN_ENDPOINTS = {
       limit,
       cursor,
       keysOnly: offByDefault('Omit the values.'),
+      leases: offByDefault('Mark the keys that are leased to a lock.'),
       reverse: offByDefault('Return the keys in descending order.'),
       delimiter,
       partialAfter

@@ -74,7 +74,9 @@ export class FileRoutes {
       throw errorOf(failure('not_found', message))
     }
     const headers = { 'cache-control': record.headers?.['cache-control'] ?? 'no-cache' }
-    await this.#transfers.send(reply.raw, { store, path, record, headers, budget })
+    const { 'content-encoding': _, ...rawHeaders } = record.headers ?? {}
+    const sent = query.raw ? { ...record, headers: rawHeaders } : record
+    await this.#transfers.send(reply.raw, { store, path, record: sent, headers, budget })
   }
 
   async #put(request: HttpRequest, reply: HttpReply): Promise<void> {

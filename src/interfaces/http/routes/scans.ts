@@ -8,9 +8,11 @@ import {
   suspend
 } from '../../../base/platform/coroutine.ts'
 import { realClock, realTimers } from '../../../base/platform/system.ts'
+import { equalBytes } from '../../../base/protocol/bytes.ts'
 import type { IdempotentRequest } from '../../../base/protocol/commands/idempotency.ts'
 import { failure } from '../../../base/protocol/errors.ts'
-import type { GroupId } from '../../../base/protocol/ids.ts'
+import { type GroupId, groupOfPartition } from '../../../base/protocol/ids.ts'
+import { partitionOf } from '../../../base/protocol/keys/partitioning.ts'
 import { TIMEOUT_MS_DEFAULT } from '../../../base/protocol/limits.ts'
 import { type KeySpan, keyAfter, type ScanEntry } from '../../../base/protocol/reads/scan.ts'
 import { groupsOf, type KeyRange } from '../../../client/calls/arguments.ts'
@@ -76,13 +78,14 @@ export class ScanRoutes {
     if (query.partialAfter !== undefined) throw new BadRequest('partialAfter needs a delimiter')
     const { encoding, cursor = '', keysOnly = false, reverse = false } = query
     const { consistency = 'strong', limit = PAGE_ENTRIES_DEFAULT } = query
+    const marksLeases = query.leases ?? false
     const range = rangeOf(query, encoding)
     const span = cursor === '' ? range.span : remainingSpan(range.span, cursor, reverse)
     const session = readSession(reply, backend)
     const groups = groupsIn(backend, { ...range, span })
     if (groups === undefined) return sendError(reply, NO_MAP)
     const { readOptions, observedExpiry } = readInSession(consistency, session.state, groups)
-    const scan = { groups, span, reverse, keysOnly, limit, ...readOptions }
+    const scan = { groups, span, reverse, keysOnly, marksLeases, limit, ...readOptions }
     const { timeout = Math.max(TIMEOUT_MS_DEFAULT, groups.length * TIMEOUT_MS_PER_GROUP) } = query
     runCancellable<MergedPage>(
       reply,
@@ -225,7 +228,10 @@ function countingContext(backend: Backend, groups: number, mayHold: MayHold): Sc
 
 function groupsIn(backend: Backend, range: KeyRange): readonly GroupId[] | undefined {
   const partitions = backend.map()?.settings.partitions
-  return partitions === undefined ? undefined : groupsOf(range, partitions)
+  if (partitions === undefined) return undefined
+  const { start, end } = range.span
+  const isOneKey = end !== undefined && equalBytes(end, keyAfter(start))
+  return isOneKey ? [groupOfPartition(partitionOf(start, partitions))] : groupsOf(range, partitions)
 }
 
 /** Also sets the reservation of `output` to what the result holds. */
@@ -265,12 +271,13 @@ function jsonEntry(
   { keysOnly, encoding }: PageFormat,
   encode: (value: Uint8Array) => unknown
 ): object {
-  const { key, value, revision, expiresInMs } = entry
+  const { key, value, revision, expiresInMs, isLeased } = entry
   const name = encoding === undefined ? jsonBytes(key) : Buffer.from(key).toString('base64url')
   return {
     key: name,
     ...(!keysOnly && { value: encode(value) }),
     revision,
-    ...(expiresInMs !== undefined && { expiresIn: expiresInMs })
+    ...(expiresInMs !== undefined && { expiresIn: expiresInMs }),
+    ...(isLeased && { leased: true })
   }
 }
