@@ -12,6 +12,7 @@ import {
   type Subscription
 } from './connection/connection.ts'
 import { SessionContext, useSession } from './connection/session.ts'
+import { Downloads } from './files/downloads.tsx'
 import { FilesView } from './files/files-view.tsx'
 import { KeysView, keysSubscription } from './keys/keys-view.tsx'
 import { drafts } from './keys/records.ts'
@@ -70,7 +71,9 @@ export function App({ connection }: { connection: Connection }) {
         {session && <ConnectionNotice onDismiss={() => connection.dismissLostNode()} />}
         {session && cluster && <StandbyNotice cluster={cluster} />}
         {session ? (
-          <Content parameters={parameters} />
+          <Downloads>
+            <Content parameters={parameters} />
+          </Downloads>
         ) : (
           <SignIn state={state} onToken={setToken} />
         )}

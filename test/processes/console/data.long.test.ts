@@ -69,13 +69,13 @@ test('keys are browsed by folder, by page and with the keyboard', async () => {
 })
 
 test('an edit overwrites no concurrent change, and keeps the text and the TTL', async () => {
-  await put(url, 'title?ttl=3600000', 'first')
+  await put(url, 'title', 'first')
   const page = await open(`${url}/ui/#keys?key=title`)
   await button(page, 'Edit').click()
   await field(page, 'Value').fill('mine')
   await link(page, 'Query').click()
   await button(page, 'Send').waitFor()
-  await put(url, 'title', 'theirs')
+  await put(url, 'title?ttl=3600000', 'theirs')
   await page.goBack()
   await button(page, 'Save').click()
   await expectText(region(page, 'Stored value'), 'theirs')

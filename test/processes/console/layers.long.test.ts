@@ -190,7 +190,7 @@ test.each([
   })
   const page = await open(`${url}/ui/#files?file=active`)
   await expectText(region(page, 'Preview'), text)
-  expect(String(await download(page))).toBe(text)
+  expect(await download(page)).toEqual(Buffer.from(body))
   expect(await page.locator('main :is(iframe, object, embed, img, script)').count()).toBe(0)
   expect(await page.evaluate('window.leaked')).toBeUndefined()
 })

@@ -65,6 +65,11 @@ export function Problem({ message }: { message: string | undefined }) {
   ) : null
 }
 
+/** Stands in for a list that has not been read yet. */
+export function Reading({ what, error }: { what: string; error: string | undefined }) {
+  return error ? <Problem message={error} /> : <p class="aside">Reading the {what}…</p>
+}
+
 export function Empty({ title, children }: Parent & { title: string }) {
   return (
     <div class="nothing">

@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks'
 import { Button, Command, Search } from '../components/controls.tsx'
 import { Icon } from '../components/icon.tsx'
-import { Empty, Problem } from '../components/layout.tsx'
+import { Empty, Reading } from '../components/layout.tsx'
 import { Pager } from '../components/pager.tsx'
 import { StoreField } from '../components/store-field.tsx'
 import { LinkTable } from '../components/table.tsx'
@@ -59,10 +59,7 @@ function FileList({ parameters, version }: { parameters: Parameters; version: nu
     (api, signal) => listFiles(api, { store, path }, after, signal),
     [path, after, version]
   )
-  if (page === undefined)
-    return (
-      <div>{error ? <Problem message={error} /> : <p class="aside">Reading the files…</p>}</div>
-    )
+  if (page === undefined) return <Reading what="files" error={error} />
   if (page.entries.length === 0 && !after) return <NoFiles path={path} />
   const open = (cursor: string | undefined): void => {
     location.assign(linkTo('files', { ...parameters, after: cursor }))

@@ -1,4 +1,4 @@
-import type { Api } from '../connection/api.ts'
+import { type Api, ApiError, type Call } from '../connection/api.ts'
 import { type ByteString, fromArray } from '../text/bytes.ts'
 
 export interface FileName {
@@ -12,7 +12,7 @@ export interface StoredFile extends FileName {
   readonly type: string
   readonly modified: number
   readonly etag: string
-  /** The browser decompresses such a file, so its content is not `size` bytes long. */
+  /** The browser decompresses such a file, unless it is requested with `raw`. */
   readonly contentEncoding: string | undefined
 }
 
@@ -40,10 +40,11 @@ export async function listFiles(
 ): Promise<FolderPage> {
   const folder = path.replace(/[^/]*$/, '')
   const start = after ?? (path === folder ? undefined : pathBefore(path))
-  const query = { prefix: store, after: start, limit: PAGE_ENTRIES }
+  const query = { prefix: store, after: start, limit: PAGE_ENTRIES + 1 }
   const page = await api.json<FolderPage>(urlOf(folder), { query, signal })
-  const entries = page.entries.filter(({ name }) => name.startsWith(path.slice(folder.length)))
-  return { entries, next: entries.at(-1) === page.entries.at(-1) ? page.next : undefined }
+  const found = page.entries.filter(({ name }) => name.startsWith(path.slice(folder.length)))
+  const entries = found.slice(0, PAGE_ENTRIES)
+  return { entries, next: found.length > PAGE_ENTRIES ? entries.at(-1)?.path : undefined }
 }
 
 /** A path just below `path`, because a listing can only start after a path. */
@@ -79,29 +80,84 @@ export async function readFile(
   }
 }
 
-export function openFile(api: Api, file: FileName, signal: AbortSignal, headers = {}) {
-  return api.call(urlOf(file.path), { query: { prefix: file.store }, headers, signal })
+function openStored(api: Api, { store, path, contentEncoding }: StoredFile, call: Call) {
+  return api.call(urlOf(path), {
+    ...call,
+    query: { prefix: store, raw: contentEncoding && 'true' }
+  })
 }
 
-/** Reads at most `bytesMax` bytes, however much a compressed file expands to. */
+/** Rejects with `unavailable` if the body breaks off. */
+async function* piecesOf({ body }: Response): AsyncGenerator<Blob> {
+  if (body === null) return
+  const reader = body.getReader()
+  try {
+    for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
+      // The browser can move a blob to disk, unlike an array.
+      yield new Blob([piece.value])
+    }
+  } catch (cause) {
+    throw new ApiError('unavailable', 'the transfer broke off', { cause })
+  }
+}
+
+/** Reads at most `bytesMax` bytes. A compressed file is decompressed if the browser can do that. */
 export async function readStart(
   api: Api,
   file: StoredFile,
   bytesMax: number,
   signal: AbortSignal
 ): Promise<Blob> {
-  const isRanged = file.size > bytesMax && file.contentEncoding === undefined
-  const headers = isRanged ? { range: `bytes=0-${bytesMax - 1}` } : {}
-  const reader = (await openFile(api, file, signal, headers)).body?.getReader()
-  const pieces: Uint8Array<ArrayBuffer>[] = []
-  for (let length = 0; reader !== undefined && length < bytesMax;) {
-    const { value } = await reader.read()
-    if (value === undefined) break
-    pieces.push(value)
-    length += value.length
+  const readStored = async (): Promise<Blob> => {
+    const headers = file.size > bytesMax ? { range: `bytes=0-${bytesMax - 1}` } : {}
+    return await (await openStored(api, file, { headers, signal })).blob()
   }
-  await reader?.cancel()
-  return new Blob(pieces).slice(0, bytesMax)
+  if (file.contentEncoding === undefined) return await readStored()
+  const enough = new AbortController()
+  const call = { query: { prefix: file.store }, signal: AbortSignal.any([signal, enough.signal]) }
+  try {
+    let start = new Blob([])
+    for await (const piece of piecesOf(await api.call(urlOf(file.path), call))) {
+      start = new Blob([start, piece])
+      if (start.size >= bytesMax) break
+    }
+    return start.slice(0, bytesMax)
+  } catch {
+    // The browser reports bytes that it cannot decompress as a network error.
+    return await readStored()
+  } finally {
+    enough.abort()
+  }
+}
+
+/** Reads the stored bytes of a file. After a failure, it continues through any node. */
+export class Transfer {
+  readonly file: StoredFile
+  #pieces: Blob[] = []
+  #bytes = 0
+  #etag = ''
+
+  constructor(file: StoredFile) {
+    this.file = file
+  }
+
+  async run(api: Api, signal: AbortSignal, onProgress: (bytes: number) => void): Promise<Blob> {
+    const rest = { range: `bytes=${this.#bytes}-`, 'if-range': this.#etag }
+    const headers = this.#bytes === 0 ? {} : rest
+    const response = await openStored(api, this.file, { headers, signal })
+    // The node sends the whole file if that has been replaced meanwhile.
+    if (response.status !== 206) {
+      this.#pieces = []
+      this.#bytes = 0
+      this.#etag = response.headers.get('etag') ?? ''
+    }
+    for await (const piece of piecesOf(response)) {
+      this.#pieces.push(piece)
+      this.#bytes += piece.size
+      onProgress(this.#bytes)
+    }
+    return new Blob(this.#pieces)
+  }
 }
 
 export const bytesOfBlob = async (blob: Blob): Promise<ByteString> =>

@@ -1,12 +1,12 @@
 import { useMemo, useState } from 'preact/hooks'
-import { Button, Field, Form } from '../components/controls.tsx'
-import { Notice, Problem } from '../components/layout.tsx'
-import { hasCode } from '../connection/api.ts'
+import { Button, Field, Form, Segments } from '../components/controls.tsx'
+import { Facts, Notice, Problem } from '../components/layout.tsx'
 import { useAction, useSession } from '../connection/session.ts'
 import { type ByteString, unescapeBytes } from '../text/bytes.ts'
 import { count } from '../text/format.ts'
 import { isJson } from '../text/json.ts'
-import { type Draft, drafts, findLayer, readValue, type StoredValue, saveDraft } from './records.ts'
+import { Expiry } from './expiry.tsx'
+import { type Draft, drafts, findLayer, type StoredValue, saveDraft } from './records.ts'
 import { Value } from './value.tsx'
 
 interface EditorProps {
@@ -21,7 +21,7 @@ export function Editor({ id, initial, onDone }: EditorProps) {
   const { api } = useSession()
   const [draft, setDraft] = useState(() => drafts.get(id) ?? initial())
   const [conflict, setConflict] = useState<{ key: string; stored: StoredValue | null }>()
-  const { run, error } = useAction()
+  const { run, error, isBusy } = useAction()
   const edit = (change: Partial<Draft>): void => {
     drafts.set(id, { ...draft, ...change })
     setDraft({ ...draft, ...change })
@@ -34,23 +34,23 @@ export function Editor({ id, initial, onDone }: EditorProps) {
     const layer = draft.revision === 0 && (await findLayer(api, unescapeBytes(draft.key)))
     if (layer)
       throw new Error(`the keys under ${layer.prefix} belong to a layer, and are read-only here`)
-    try {
-      await saveDraft(api, { ...draft, revision })
-      finish(draft.key)
-    } catch (cause) {
-      if (!hasCode(cause, 'conflict')) throw cause
-      setConflict({ key: draft.key, stored: await readValue(api, unescapeBytes(draft.key)) })
-    }
+    const outcome = await saveDraft(api, draft, revision)
+    if (outcome === 'saved') finish(draft.key)
+    else setConflict({ key: draft.key, stored: outcome })
   }
   const theirs = conflict?.key === draft.key ? conflict.stored : undefined
   return (
     <Form onSubmit={() => run(() => save(draft.revision))}>
-      <Fields draft={draft} onEdit={edit} />
+      <Fields
+        draft={draft}
+        exists={theirs === undefined ? draft.revision > 0 : theirs !== null}
+        onEdit={edit}
+      />
       {theirs !== undefined && <Conflict draft={draft} theirs={theirs} />}
       <Problem message={error} />
       <p class="actions">
         {theirs === undefined ? (
-          <Button kind="main">Save</Button>
+          <Button kind="main">{isBusy ? 'Saving…' : 'Save'}</Button>
         ) : (
           <Button
             key="overwrite"
@@ -68,7 +68,14 @@ export function Editor({ id, initial, onDone }: EditorProps) {
   )
 }
 
-function Fields({ draft, onEdit }: { draft: Draft; onEdit: (change: Partial<Draft>) => void }) {
+interface FieldsProps {
+  readonly draft: Draft
+  /** Whether a save would replace a stored value. */
+  readonly exists: boolean
+  readonly onEdit: (change: Partial<Draft>) => void
+}
+
+function Fields({ draft, exists, onEdit }: FieldsProps) {
   const isNew = draft.revision === 0
   const note = useMemo(() => noteFor(draft), [draft.text])
   return (
@@ -82,12 +89,20 @@ function Fields({ draft, onEdit }: { draft: Draft; onEdit: (change: Partial<Draf
         onValue={(text) => onEdit({ text })}
         hasFocus={!isNew}
       />
+      {isNew && (
+        <Segments
+          label="Type"
+          choices={['Text', 'Counter']}
+          value={draft.isCounter ? 'Counter' : 'Text'}
+          onValue={(type) => onEdit({ isCounter: type === 'Counter' })}
+        />
+      )}
       <Field
         label="TTL"
-        placeholder="never"
-        note="For example 30s, 5m or 7d."
+        placeholder={exists ? 'unchanged' : 'never'}
+        note={`For example 30s, 5m, 7d or never.${exists ? ' Entering one ends a lease.' : ''}`}
         value={draft.ttl}
-        onValue={(ttl) => onEdit({ ttl, expiresAt: undefined })}
+        onValue={(ttl) => onEdit({ ttl })}
       />
     </>
   )
@@ -104,7 +119,8 @@ function Conflict({ draft, theirs }: { draft: Draft; theirs: StoredValue | null 
   if (theirs === null)
     return (
       <Notice tone="warn">
-        <b>Not saved:</b> the key was deleted or expired while you were editing.
+        <b>Not saved:</b> the key was deleted or expired while you were editing. Creating it again
+        restores neither a TTL nor a lease.
       </Notice>
     )
   return (
@@ -114,6 +130,7 @@ function Conflict({ draft, theirs }: { draft: Draft; theirs: StoredValue | null 
         {draft.revision === 0 ? 'already exists' : 'changed while you were editing'}. Your text is
         above, and the stored revision {count(theirs.revision)} is below.
       </Notice>
+      <Facts facts={{ Expires: <Expiry name={unescapeBytes(draft.key)} stored={theirs} /> }} />
       {theirs.type === 'redis' ? (
         <p class="bar">It is now a Redis collection or a long string.</p>
       ) : (

@@ -201,6 +201,5 @@ function obstacleOf(
 function effectOn(stored: StoredValue | null): string {
   if (stored === null)
     return 'The key is created without a TTL, and only if it still does not exist.'
-  const condition = `The key is changed only if it is still at revision ${count(stored.revision)}.`
-  return stored.expiresAt === undefined ? condition : `${condition} It keeps its expiry time.`
+  return `The key is changed only if it is still at revision ${count(stored.revision)}. It keeps any TTL or lease.`
 }

@@ -1,13 +1,14 @@
 import { useState } from 'preact/hooks'
-import { Button, CopyButton } from '../components/controls.tsx'
+import { Button, CopyButton, Segments } from '../components/controls.tsx'
 import { Dialog } from '../components/dialog.tsx'
 import { Detail, Facts, Notice, Problem } from '../components/layout.tsx'
 import { Key } from '../components/user-text.tsx'
 import { isAllowed, useLoad, useSession } from '../connection/session.ts'
 import { type ByteString, escapeBytes, fromBase64url } from '../text/bytes.ts'
-import { count, duration, size } from '../text/format.ts'
+import { count, size } from '../text/format.ts'
 import { DownloadButton } from './download-button.tsx'
 import { Editor } from './editor.tsx'
+import { Expiry } from './expiry.tsx'
 import { History } from './history.tsx'
 import { LayerNotice } from './layers.tsx'
 import {
@@ -20,6 +21,8 @@ import {
   type StoredValue
 } from './records.ts'
 import { Value } from './value.tsx'
+
+const CONDITIONS = ['Only if unchanged', 'Even if changed'] as const
 
 interface KeyProps {
   readonly name: ByteString
@@ -93,12 +96,12 @@ function Content({ name, stored, isPlain, onChange, onEdit }: ContentProps) {
 function KeyFacts({ name, stored }: { name: ByteString; stored: StoredValue }) {
   const { nameOf } = useSession()
   const { value: place, error } = useLoad((api, signal) => locate(api, name, signal), [])
-  const { revision, bytes, expiresAt, contentEncoding, type } = stored
+  const { revision, bytes, contentEncoding, type } = stored
   const facts = {
     Revision: count(revision),
     Type: type === 'redis' ? 'head of a Redis value' : (type ?? undefined),
     Size: size(bytes.length),
-    Expires: expiresAt === undefined ? 'never' : `in ${duration(expiresAt - Date.now())}`,
+    Expires: <Expiry name={name} stored={stored} />,
     Partition: place ? (
       <>
         {place.partition} {place.leader && <small>on {nameOf(place.leader)}</small>}
@@ -121,8 +124,10 @@ export function DeleteButton({
   const { api } = useSession()
   // The revision is fixed when the dialog opens, so that a later value is never deleted unseen.
   const [revision, setRevision] = useState<number>()
+  const [isForced, setForced] = useState(false)
   const onClose = (): void => {
     setRevision(undefined)
+    setForced(false)
     onChange()
   }
   return (
@@ -139,13 +144,16 @@ export function DeleteButton({
           }
           confirm="Delete the key"
           isDangerous
-          onConfirm={() => deleteKey(api, name, revision).then(onChange)}
+          onConfirm={() => deleteKey(api, name, isForced ? undefined : revision).then(onChange)}
           onClose={onClose}
         >
-          <p>
-            Without history, this cannot be undone. The key is deleted only if it is still at
-            revision {count(revision)}.
-          </p>
+          <p>Without history, this cannot be undone. You have seen revision {count(revision)}.</p>
+          <Segments
+            label="Condition"
+            choices={CONDITIONS}
+            value={CONDITIONS[isForced ? 1 : 0]}
+            onValue={(condition) => setForced(condition === CONDITIONS[1])}
+          />
         </Dialog>
       )}
     </>

@@ -2,7 +2,7 @@ import { useRef, useState } from 'preact/hooks'
 import { FIRST_ROWS_MS, type KeyListing } from '../../../base/protocol/inspection/api.ts'
 import { Command, Field, Form, PageButtons } from '../components/controls.tsx'
 import { Icon } from '../components/icon.tsx'
-import { Empty, type Parent, Problem } from '../components/layout.tsx'
+import { Empty, type Parent, Reading } from '../components/layout.tsx'
 import { LinkTable } from '../components/table.tsx'
 import { ShortKey } from '../components/user-text.tsx'
 import type { Api } from '../connection/api.ts'
@@ -59,7 +59,7 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
   )
   const missing = page?.missingPartitions
   if (!missing) wasEmpty.current = page?.total.keys === 0
-  if (page === undefined) return <div>{error ? <Problem message={error} /> : <Reading />}</div>
+  if (page === undefined) return <Reading what="keys" error={error} />
   const isEmpty = page.folders.length + page.entries.length === 0
   if (isEmpty && !(missing ?? page.cursor ?? cursor ?? start)) return <NoKeys prefix={prefix} />
   return (
@@ -82,8 +82,6 @@ export function KeyList({ parameters, version }: { parameters: Parameters; versi
     </section>
   )
 }
-
-const Reading = () => <p class="aside">Reading the keys…</p>
 
 function NoKeys({ prefix }: { prefix: string | undefined }) {
   if (prefix) {

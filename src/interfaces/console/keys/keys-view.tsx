@@ -1,13 +1,14 @@
 import { useState } from 'preact/hooks'
 import type { Identity } from '../../../base/protocol/inspection/api.ts'
 import { KEY_BYTES_MAX } from '../../../base/protocol/limits.ts'
-import { Button, Search } from '../components/controls.tsx'
+import { Button, Command, Search } from '../components/controls.tsx'
 import { Detail, Notice } from '../components/layout.tsx'
 import type { Subscription } from '../connection/connection.ts'
 import { isAllowed, prefixesOf, useLoad, useSession } from '../connection/session.ts'
 import { countKeys, storedPrefixes } from '../redis/reading.ts'
 import { linkTo, type Parameters } from '../route.ts'
 import { escapeBytes, toBase64url, unescapeBytes } from '../text/bytes.ts'
+import { exportCommand } from '../text/export-command.ts'
 import { Changes } from './changes.tsx'
 import { Editor } from './editor.tsx'
 import { KeyDetail } from './key-detail.tsx'
@@ -74,6 +75,7 @@ export function KeysView({ parameters }: { parameters: Parameters }) {
 /** The list has no deleted keys, so this links to the key that the search names. */
 function NoSelection({ parameters }: { parameters: Parameters }) {
   const { prefix } = parameters
+  const command = prefix && exportCommand(unescapeBytes(prefix))
   return (
     <div class={prefix ? 'nothing' : 'nothing is-extra'}>
       <p>Select a key to see its value.</p>
@@ -83,6 +85,8 @@ function NoSelection({ parameters }: { parameters: Parameters }) {
           <a href={linkTo('keys', { ...parameters, key: prefix })}>look for earlier values</a>.
         </p>
       )}
+      {command && <p>To save all keys with this prefix in a file:</p>}
+      {command && <Command text={command} />}
     </div>
   )
 }

@@ -20,7 +20,6 @@ import {
   toBase64url,
   unescapeBytes
 } from '../text/bytes.ts'
-import { duration } from '../text/format.ts'
 
 export interface StoredValue {
   readonly bytes: ByteString
@@ -39,11 +38,20 @@ export interface Draft {
   /** Whether `text` has `\xNN` escapes too. */
   readonly isEscaped: boolean
   readonly isCounter: boolean
+  /** Empty to keep the expiry time and the lease that the key has when the draft is saved. */
   readonly ttl: string
-  /** The key's current expiry time. Saving keeps it unless the user has edited `ttl`. */
-  readonly expiresAt: number | undefined
   /** The revision that the draft replaces, or 0 for a new key. */
   readonly revision: number
+  /** The saves that have failed, but may have been applied. All copies of a draft share the list. */
+  readonly unconfirmed: Write[]
+}
+
+interface Write {
+  readonly key: ByteString
+  readonly bytes: ByteString
+  readonly isCounter: boolean
+  readonly contentEncoding?: string | undefined
+  readonly ttl: Draft['ttl']
 }
 
 /** Unsaved edits by key, kept while the user visits other views. A new key's draft is under ''. */
@@ -100,87 +108,100 @@ async function readEncoded(api: Api, key: ByteString): Promise<ByteString | unde
   return results[0] ? fromJson(results[0].value) : undefined
 }
 
+/** Only a scan tells whether a key is leased to a lock. */
+export async function isLeased(api: Api, key: ByteString, signal: AbortSignal): Promise<boolean> {
+  const end = key.length < KEY_BYTES_MAX ? toBase64url(`${key}\0`) : undefined
+  const query = { ...BASE64URL, prefix: toBase64url(key), end, keysOnly: 'true', leases: 'true' }
+  const { entries } = await api.json<{ entries: { leased?: true }[] }>('/v1/kv', { query, signal })
+  return entries[0]?.leased ?? false
+}
+
 export function draftOf(key: ByteString, stored?: StoredValue): Draft {
-  const { bytes = '', revision = 0, expiresAt } = stored ?? {}
+  const { bytes = '', revision = 0, type } = stored ?? {}
   const text = decodeText(bytes)
   // Use escapes if a text area would alter or hide anything, such as CRs, invalid bytes or
   // controls.
   const isEscaped = HIDDEN.test(text.replace(/[\n\t]/g, ''))
-  const ttl = expiresAt === undefined ? '' : duration(Math.max(1_000, expiresAt - Date.now()))
   const editable = isEscaped ? bytes.split('\n').map(escapeBytes).join('\n') : text
-  const isCounter = stored?.type === 'counter'
-  return { key: escapeBytes(key), text: editable, isEscaped, isCounter, ttl, expiresAt, revision }
+  const value = { text: editable, isEscaped, isCounter: type === 'counter' }
+  return { key: escapeBytes(key), ...value, ttl: '', revision, unconfirmed: [] }
 }
 
-export const bytesOf = ({ text, isEscaped }: Draft): ByteString =>
-  isEscaped ? unescapeBytes(text) : encodeText(text)
-
-/** Rejects with `conflict` unless the key is at the draft's revision. */
-export async function saveDraft(api: Api, draft: Draft): Promise<void> {
-  const key = checkSize('key', unescapeBytes(draft.key), KEY_BYTES_MAX)
-  if (key === '') throw new Error('the key is empty')
-  if (draft.isCounter) return await saveCounter(api, key, draft)
-  await saveBytes(api, key, draft, { bytes: bytesOf(draft), contentEncoding: undefined })
-}
-
-/** Takes only the revision and the TTL from `draft`. */
-async function saveBytes(
-  api: Api,
-  key: ByteString,
-  draft: Draft,
-  { bytes, contentEncoding }: Pick<StoredValue, 'bytes' | 'contentEncoding'>
-): Promise<void> {
-  const body = toArray(checkSize('value', bytes, VALUE_BYTES_MAX))
-  const headers = {
-    'if-match': `"${draft.revision}"`,
-    ...(contentEncoding && { 'content-encoding': contentEncoding })
-  }
-  await api.call(pathOf(key), {
-    method: 'PUT',
-    query: { ...BASE64URL, ttl: ttlOf(draft) },
-    headers,
-    body
-  })
+function bytesOf({ text, isEscaped, isCounter }: Draft): ByteString {
+  if (!isCounter) return isEscaped ? unescapeBytes(text) : encodeText(text)
+  const number = Number(text.replaceAll(',', ''))
+  if (/^\s*[-+]?(\d+|\d{1,3}(,\d{3})+)\s*$/.test(text) && Number.isSafeInteger(number))
+    return String(number)
+  throw new Error('a counter must be a whole number below 2^53')
 }
 
 /**
- * Only an increment marks a value as a counter. Without the mark, the msgpack codec misreads it.
+ * Writes the draft over `revision`, or over an earlier save of it whose response was lost. If
+ * somebody else has changed the key, resolves with the stored value instead.
  */
-async function saveCounter(api: Api, name: ByteString, draft: Draft): Promise<void> {
-  const by = /^\s*[-+]?(\d+|\d{1,3}(,\d{3})+)\s*$/.test(draft.text)
-    ? Number(draft.text.replaceAll(',', ''))
-    : undefined
-  if (!Number.isSafeInteger(by))
-    throw new Error(
-      'a counter must be a whole number below 2^53; delete the key to store another value'
-    )
-  const key = { base64: btoa(name) }
-  const body = JSON.stringify({
-    if: [{ key, revision: draft.revision }],
-    ops: [
-      { put: key, value: '0', ttl: ttlOf(draft) },
-      { increment: key, by }
-    ]
-  })
-  const { committed } = await api.json<{ committed: boolean }>('/v1/txn', { method: 'POST', body })
-  if (!committed) throw new ApiError('conflict', 'the counter has changed')
+export async function saveDraft(
+  api: Api,
+  draft: Draft,
+  revision: number
+): Promise<'saved' | StoredValue | null> {
+  const { isCounter, ttl, unconfirmed } = draft
+  const key = unescapeBytes(draft.key)
+  const wanted = { key, bytes: bytesOf(draft), isCounter, ttl }
+  const saveOver = async (replaced: number) => {
+    try {
+      await write(api, wanted, replaced)
+      return 'saved' as const
+    } catch (error) {
+      if (hasCode(error, 'conflict') || hasCode(error, 'not_found')) return readValue(api, key)
+      if (error instanceof ApiError) unconfirmed.push(wanted)
+      throw error
+    }
+  }
+  const outcome = await saveOver(revision)
+  if (outcome === 'saved' || outcome === null) return outcome
+  const isOwn = unconfirmed.some((sent) => sent.key === key && sent.bytes === outcome.bytes)
+  return isOwn ? await saveOver(outcome.revision) : outcome
 }
 
-/** Writes an earlier value over `current` as an edit does, or rejects with `conflict`. */
+/** Writes an earlier value over `current` as an edit does. */
 export function putBack(
   api: Api,
   key: ByteString,
   { value = '', valueType, contentEncoding }: KeyVersion,
   current: StoredValue | null
 ): Promise<void> {
-  const draft = draftOf(key, current ? { ...current, bytes: '' } : undefined)
-  const bytes = fromJson(value)
-  if (valueType === 'counter') return saveCounter(api, key, { ...draft, text: bytes })
-  return saveBytes(api, key, draft, { bytes, contentEncoding })
+  const content = { bytes: fromJson(value), isCounter: valueType === 'counter', contentEncoding }
+  return write(api, { key, ...content, ttl: '' }, current?.revision ?? 0)
 }
 
-export async function deleteKey(api: Api, key: ByteString, revision: number): Promise<void> {
-  const headers = { 'if-match': `"${revision}"` }
+/** Rejects with `conflict` or `not_found` unless the key is at `revision`. */
+async function write(api: Api, wanted: Write, revision: number): Promise<void> {
+  const { bytes, contentEncoding } = wanted
+  if (checkSize('key', wanted.key, KEY_BYTES_MAX) === '') throw new Error('the key is empty')
+  const ttl = parseTtl(wanted.ttl)
+  const keepTtl = revision > 0 && wanted.ttl.trim() === '' ? true : undefined
+  if (!wanted.isCounter) {
+    const body = toArray(checkSize('value', bytes, VALUE_BYTES_MAX))
+    const encoding = contentEncoding && { 'content-encoding': contentEncoding }
+    const headers = { 'if-match': `"${revision}"`, ...encoding }
+    const query = { ...BASE64URL, ttl, keepTtl: keepTtl && 'true' }
+    await api.call(pathOf(wanted.key), { method: 'PUT', query, headers, body })
+    return
+  }
+  // Only an increment marks a value as a counter. Without the mark, the msgpack codec misreads it.
+  const key = { base64: btoa(wanted.key) }
+  const ops = [
+    { put: key, value: '0', ttl, keepTtl },
+    { increment: key, by: Number(bytes) }
+  ]
+  const body = JSON.stringify({ if: [{ key, revision }], ops })
+  const { committed } = await api.json<{ committed: boolean }>('/v1/txn', { method: 'POST', body })
+  if (!committed) throw new ApiError('conflict', 'the counter has changed')
+}
+
+/** Without `revision`, deletes whatever the key holds. */
+export async function deleteKey(api: Api, key: ByteString, revision?: number): Promise<void> {
+  const headers = revision === undefined ? {} : { 'if-match': `"${revision}"` }
   await api.call(pathOf(key), { method: 'DELETE', query: BASE64URL, headers })
 }
 
@@ -197,9 +218,7 @@ function checkSize(name: string, bytes: ByteString, max: number): ByteString {
 export const parseTime = (text: string): number | undefined =>
   parseDuration(text.trim().toLowerCase().replace('min', 'm'))
 
-function ttlOf({ ttl, expiresAt = 0 }: Draft): number | undefined {
-  const remainingMs = expiresAt - Date.now()
-  if (remainingMs > 0) return remainingMs
+function parseTtl(ttl: string): number | undefined {
   if (/^\s*(never)?\s*$/i.test(ttl)) return undefined
   const ms = parseTime(ttl)
   if (ms === undefined)

@@ -11,7 +11,7 @@ import { keysOf, type ListedJob, pathOf, type QueueName, stateOf, timeOf } from 
 interface JobProps {
   readonly queue: QueueName
   readonly job: ListedJob
-  readonly onRemoved: () => void
+  readonly onRemoved: (message: string) => void
 }
 
 export function JobDetail({ queue, job, onRemoved }: JobProps) {
@@ -21,7 +21,7 @@ export function JobDetail({ queue, job, onRemoved }: JobProps) {
     const query = { prefix: queue.prefix || undefined, id: job.id }
     const { existed } = await api.json<{ existed: boolean }>(pathOf(queue, call), { method, query })
     if (!existed) throw new Error('this dead letter was already retried or discarded')
-    onRemoved()
+    onRemoved(call === 'retry' ? 'The job is pending again.' : 'The dead letter was discarded.')
   }
   const failure = job.stack ?? job.error
   return (

@@ -1,6 +1,6 @@
 import { useState } from 'preact/hooks'
 import { Button, Segments } from '../components/controls.tsx'
-import { Empty, Problem } from '../components/layout.tsx'
+import { Empty, Notice, Reading } from '../components/layout.tsx'
 import { Pager } from '../components/pager.tsx'
 import { LinkTable } from '../components/table.tsx'
 import { UserText } from '../components/user-text.tsx'
@@ -15,6 +15,8 @@ import { type JobPage, keysOf, pathOf, type QueueName, stateOf, timeOf } from '.
 const PAGE_JOBS = 50
 const SUMMARY_LENGTH_MAX = 200
 const LISTS = ['Pending', 'Dead letters'] as const
+const PENDING_COLUMNS = { Value: '', Due: 'job-time is-extra', State: 'job-state' }
+const DEAD_COLUMNS = { Value: 'is-wide', Error: '' }
 
 interface ViewProps {
   readonly queue: QueueName
@@ -24,6 +26,12 @@ interface ViewProps {
 export function JobsView({ queue, parameters }: ViewProps) {
   const [version, setVersion] = useState(0)
   const refresh = (): void => setVersion((old) => old + 1)
+  // The message stays until the user selects something else.
+  const [removed, setRemoved] = useState<{ message: string; job: string | undefined }>()
+  const onRemoved = (message: string): void => {
+    setRemoved({ message, job: parameters.job })
+    refresh()
+  }
   const keys = keysOf(queue)
   const open = (list: string): void =>
     location.assign(linkTo('queues', { prefix: queue.prefix, queue: queue.name, list }))
@@ -48,13 +56,14 @@ export function JobsView({ queue, parameters }: ViewProps) {
           </>
         )}
       </header>
+      {removed && removed.job === parameters.job && <Notice tone="ok">{removed.message}</Notice>}
       {mayRead ? (
         <Jobs
           key={keys + parameters.list}
           queue={queue}
           parameters={parameters}
           version={version}
-          refresh={refresh}
+          onRemoved={onRemoved}
         />
       ) : (
         <Empty title="Your roles do not let you read the jobs of this queue" />
@@ -63,8 +72,8 @@ export function JobsView({ queue, parameters }: ViewProps) {
   )
 }
 
-function Jobs(props: ViewProps & { version: number; refresh: () => void }) {
-  const { queue, parameters, version, refresh } = props
+function Jobs(props: ViewProps & { version: number; onRemoved: (message: string) => void }) {
+  const { queue, parameters, version, onRemoved } = props
   const { after } = parameters
   const isDead = parameters.list === 'dead'
   const noun = isDead ? 'dead letter' : 'pending job'
@@ -74,8 +83,7 @@ function Jobs(props: ViewProps & { version: number; refresh: () => void }) {
     [after, version]
   )
   const { value: page, error, isLoading } = loaded
-  if (error !== undefined) return <Problem message={error} />
-  if (page === undefined) return <p class="aside">Reading the jobs…</p>
+  if (page === undefined) return <Reading what="jobs" error={error} />
   if (page.entries.length === 0 && after === undefined) return <Empty title={`No ${noun}s`} />
   const selected = page.entries.find(({ id }) => id === parameters.job)
   const open = (cursor: string | undefined): void =>
@@ -90,7 +98,7 @@ function Jobs(props: ViewProps & { version: number; refresh: () => void }) {
       </section>
       <div class="stack">
         {selected ? (
-          <JobDetail key={selected.id} queue={queue} job={selected} onRemoved={refresh} />
+          <JobDetail key={selected.id} queue={queue} job={selected} onRemoved={onRemoved} />
         ) : (
           <p class="nothing is-extra">Select a {noun} to see its details.</p>
         )}
@@ -101,9 +109,8 @@ function Jobs(props: ViewProps & { version: number; refresh: () => void }) {
 
 function JobTable({ page, parameters }: { page: JobPage; parameters: Parameters }) {
   const isDead = parameters.list === 'dead'
-  const last = isDead ? { Error: '' } : { State: 'job-state' }
   return (
-    <LinkTable columns={{ Value: '', Due: 'job-time is-extra', ...last }}>
+    <LinkTable columns={isDead ? DEAD_COLUMNS : PENDING_COLUMNS}>
       {page.entries.map((job) => (
         <tr key={job.id}>
           <th scope="row">
@@ -115,8 +122,8 @@ function JobTable({ page, parameters }: { page: JobPage; parameters: Parameters 
               <ValuePreview bytes={fromJson(job.value)} />
             </a>
           </th>
-          <td class="job-summary is-extra">{timeOf(job)}</td>
-          <td class="job-summary">
+          {!isDead && <td class="job-summary is-extra">{timeOf(job)}</td>}
+          <td class={isDead ? 'job-error' : 'job-summary'}>
             <UserText
               text={isDead ? (job.error ?? '').slice(0, SUMMARY_LENGTH_MAX) : stateOf(job)}
             />

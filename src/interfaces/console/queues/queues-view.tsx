@@ -31,8 +31,8 @@ function QueueList() {
       </header>
       <Problem message={failures.queues} />
       {missing > 0 && (
-        <Notice tone="warn">
-          The list may be incomplete: {plural(missing, 'partition')} not fully counted.
+        <Notice tone="busy">
+          Still counting in {plural(missing, 'partition')}, so the list may be incomplete.
         </Notice>
       )}
       {live.queues && total + missing === 0 && <Empty title="No queue is in use" />}

@@ -8,12 +8,12 @@ import type { Api } from '../connection/api.ts'
 import { isAllowed, useLoad, useSession } from '../connection/session.ts'
 import { DownloadButton } from '../keys/download-button.tsx'
 import { Editor } from '../keys/editor.tsx'
+import { Expiry } from '../keys/expiry.tsx'
 import { History } from '../keys/history.tsx'
 import { DeleteButton } from '../keys/key-detail.tsx'
 import { draftOf, drafts, readValue, type StoredValue } from '../keys/records.ts'
 import { Value } from '../keys/value.tsx'
 import { type ByteString, escapeBytes, fromBase64url } from '../text/bytes.ts'
-import { duration } from '../text/format.ts'
 import { findKey, lengthOf, type RedisKey, readPage, sizeOf } from './reading.ts'
 
 interface Named {
@@ -70,11 +70,11 @@ export function RedisDetail({ version, ...named }: Named & { version: number }) 
   )
 }
 
-const factsOf = ({ summary }: Found) => ({
+const factsOf = ({ summary, storedKey, stored }: Found) => ({
   Type: summary.type,
   Length: lengthOf(summary),
   Size: sizeOf(summary),
-  Expires: summary.expiresIn === undefined ? 'never' : `in ${duration(summary.expiresIn)}`
+  Expires: <Expiry name={storedKey} stored={stored} />
 })
 
 function Content(props: Named & Found) {

@@ -1,7 +1,7 @@
 import { useState } from 'preact/hooks'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
 import { Button, Field, Search } from '../components/controls.tsx'
-import { Empty, Problem } from '../components/layout.tsx'
+import { Empty, Reading } from '../components/layout.tsx'
 import { Pager } from '../components/pager.tsx'
 import { LinkTable } from '../components/table.tsx'
 import { ShortKey } from '../components/user-text.tsx'
@@ -25,7 +25,7 @@ const COLUMNS = {
   Type: 'is-type',
   Length: 'number is-extra is-length',
   Size: 'number',
-  TTL: 'number is-extra is-type'
+  TTL: 'number is-extra'
 }
 
 export function RedisView({ parameters }: { parameters: Parameters }) {
@@ -85,8 +85,7 @@ interface ListProps {
 
 function KeyList({ page: { value: page, error, isLoading }, parameters, version }: ListProps) {
   const { database = '0', match, start } = parameters
-  if (page === undefined)
-    return <div>{error ? <Problem message={error} /> : <p class="aside">Reading the keys…</p>}</div>
+  if (page === undefined) return <Reading what="keys" error={error} />
   const { keys, next, isSearching } = page
   if (keys.length === 0 && !isSearching && !start) return <NoKeys parameters={parameters} />
   const open = (cursor: string | undefined): void => {

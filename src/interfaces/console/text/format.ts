@@ -2,6 +2,8 @@ import { formatRoundedSize } from '../../../base/platform/units.ts'
 import type { KeyCount } from '../../../base/protocol/inspection/api.ts'
 
 const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
+/** Rounds down, so that estimated parts never exceed their total. */
+const ROUGH = new Intl.NumberFormat('en', { maximumSignificantDigits: 2, roundingMode: 'trunc' })
 const LIST = new Intl.ListFormat('en-GB')
 const UNITS = [
   ['d', 86_400],
@@ -15,10 +17,10 @@ export const count = (value: number): string => WHOLE.format(value)
 export const plural = (value: number, noun: string): string =>
   `${count(value)} ${noun}${value === 1 ? '' : 's'}`
 
-const QUALIFIERS = { exact: '', estimate: 'about ', 'at-least': 'at least ' } as const
-
-export const describeCount = ({ keys, accuracy }: KeyCount, noun: string): string =>
-  QUALIFIERS[accuracy] + plural(keys, noun)
+export function describeCount({ keys, accuracy }: KeyCount, noun: string): string {
+  if (accuracy === 'estimate') return `about ${ROUGH.format(keys)} ${noun}s`
+  return (accuracy === 'exact' ? '' : 'at least ') + plural(keys, noun)
+}
 
 export const list = (items: readonly string[]): string => LIST.format(items)
 

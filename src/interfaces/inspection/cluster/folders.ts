@@ -63,17 +63,25 @@ export async function readFolder(
   ])
   const shown = sumOf([...folders, { keys: entries.length, accuracy: 'exact' }])
   const stored = sumOf(reports.map(({ keys }) => ({ keys, accuracy: 'exact' })))
-  // Cap estimates at the total number of keys only in the root folder. Elsewhere, the cap could
-  // reveal that total to a caller who may not list all keys.
-  const keysMax = prefix === '' ? stored.keys : Number.POSITIVE_INFINITY
   return {
-    folders: folders.map((folder) =>
-      folder.accuracy === 'estimate' ? { ...folder, keys: Math.min(folder.keys, keysMax) } : folder
-    ),
+    // Fit estimates to the total number of keys only in the root folder. Elsewhere, that could
+    // reveal the total to a caller who may not list all keys.
+    folders: prefix === '' ? reduceEstimates(folders, shown.keys - stored.keys) : folders,
     entries,
     next,
     total: totalOf(shown, isWhole, prefix === '' ? stored : counted)
   }
+}
+
+/** Takes `excess` keys from the estimated folders, in proportion to their sizes. */
+export function reduceEstimates(folders: FolderPage['folders'], excess: number) {
+  if (excess <= 0) return folders
+  const share = 1 - excess / sumOf(folders.filter(({ accuracy }) => accuracy === 'estimate')).keys
+  return folders.map((folder) =>
+    folder.accuracy === 'estimate'
+      ? { ...folder, keys: Math.max(1, Math.floor(folder.keys * share)) }
+      : folder
+  )
 }
 
 /** A partial page has no cursor, because continuing from it would skip the missing rows. */
