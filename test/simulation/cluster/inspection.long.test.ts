@@ -4,6 +4,7 @@ import { utf8 } from '../../../src/base/protocol/bytes.ts'
 import { failure } from '../../../src/base/protocol/errors.ts'
 import { partitionOf } from '../../../src/base/protocol/keys/partitioning.ts'
 import { bytesToCopy } from '../../../src/cli/cluster/plan.ts'
+import { groupOf } from '../../../src/client/routing/calls/transaction-plan.ts'
 import type { CallOperation, CallOutcome } from '../../../src/client/routing/calls/types.ts'
 import { EventLog } from '../../../src/core/server/recording/events.ts'
 import {
@@ -39,13 +40,13 @@ const ALL_KEYS = { prefix: '', start: '', end: '', delimiters: ['1'], limit: 100
 const ALL_LOCKS = { prefixes: [''], isExact: false, sort: 'waiters', offset: 0, limit: 9 } as const
 
 const put = (key: string) => ({ type: 'put', key: utf8(key), value: utf8('v') }) as const
-const acquire = (key: string, owner: string, isInternal = false): CallOperation => ({
+const acquire = (key: string, owner: string): CallOperation => ({
   kind: 'mutate-lock',
   operation: {
     type: 'acquire',
     key: utf8(key),
     owner,
-    isInternal,
+    isInternal: false,
     shared: false,
     wait: true,
     ttlMs: 60_000
@@ -304,7 +305,10 @@ test('open transactions are listed with the requests that they block', async () 
   })
   const list = async (display = DISPLAY) =>
     (await inspect((survey) => readTransactions(survey, 9, display))).transactions
-  call(acquire('c', '', true))
+  const held = { shared: [], exclusive: [utf8('c')], spans: [] }
+  const request = { type: 'acquire', priority: { time: 0, id: 1 }, number: 1, ...held } as const
+  const group = groupOf(utf8('c'), server.view()?.map.settings.partitions ?? 0)
+  call({ kind: 'lock-set', group, request })
   for (const { disk } of cluster.nodes) disk.syncDelayMs = 400
   send({ kind: 'transact', checks: [], writes: [put('a'), put('b')] })
   cluster.runTo(2_000, () =>
@@ -319,7 +323,7 @@ test('open transactions are listed with the requests that they block', async () 
   const hidden = { ...DISPLAY, mayRead: () => false }
   expect((await list(hidden)).flatMap(({ keys }) => keys)).toEqual([])
   cluster.run(4_000)
-  expect(await list()).toMatchObject([{ state: 'locking' }])
+  expect(await list()).toEqual([])
   const slow = async (display = DISPLAY) =>
     (await inspect((survey) => readSlowRequests(survey, 99, display))).requests
   expect(await slow()).toContainEqual(
