@@ -1,5 +1,5 @@
 import { utf8 } from '../../base/protocol/bytes.ts'
-import { errorOf, failureAt } from '../../base/protocol/errors.ts'
+import { errorOf, failureAt, invalid } from '../../base/protocol/errors.ts'
 import { COUNTER, integerIn } from '../../base/protocol/keys/attributes.ts'
 import {
   type DataOperation,
@@ -9,6 +9,8 @@ import {
   type PutExpiry
 } from '../../base/protocol/keys/operation.ts'
 import type { ReadRecord } from '../../base/protocol/reads/read.ts'
+import type { KeySpan } from '../../base/protocol/reads/scan.ts'
+import { isWithin } from '../../base/protocol/reads/watch.ts'
 import { nameOfKey } from '../operations/transactions/transaction-steps.ts'
 
 type Write = DataOperation
@@ -36,8 +38,11 @@ export class PendingWrites {
   /** The key of each write so far, in order. */
   readonly journal: Uint8Array[] = []
   readonly #byName = new Map<string, PendingWrite>()
+  /** The ranges of the clears that are still looking for their keys. */
+  #clearing: readonly KeySpan[] = []
 
   put(key: Uint8Array, value: Uint8Array, expiry: PutExpiry): void {
+    if (expiry.keepTtl) this.#refuseWhileClearing(key)
     const before = expiry.keepTtl && this.#byName.get(nameOfKey(key))?.write
     if (before?.type === 'put') this.#replace({ ...before, value })
     else this.#replace({ type: 'put', key, value, ...expiry })
@@ -47,8 +52,24 @@ export class PendingWrites {
     this.#replace({ type: 'delete', key })
   }
 
+  /** Deletes the keys that `find` returns, except those written meanwhile. Returns their number. */
+  async clear(span: KeySpan, find: () => Promise<readonly Uint8Array[]>): Promise<number> {
+    const earlierWrites = this.journal.length
+    this.#clearing = [...this.#clearing, span]
+    try {
+      const found = await find()
+      const spared = new Set(this.journal.slice(earlierWrites).map(nameOfKey))
+      const keys = found.filter((key) => !spared.has(nameOfKey(key)))
+      for (const key of keys) this.delete(key)
+      return keys.length
+    } finally {
+      this.#clearing = this.#clearing.filter((other) => other !== span)
+    }
+  }
+
   /** Throws not_a_number. */
   increment(increment: Increment): void {
+    this.#refuseWhileClearing(increment.key)
     const name = nameOfKey(increment.key)
     const { write: before, steps = [] } = this.#byName.get(name) ?? {}
     const write = before === undefined ? increment : combine(before, increment)
@@ -60,6 +81,7 @@ export class PendingWrites {
 
   touch(touch: Write & { readonly type: 'touch' }): void {
     const { key, ttlMs } = touch
+    this.#refuseWhileClearing(key)
     const name = nameOfKey(key)
     const { write: before = touch, steps = [] } = this.#byName.get(name) ?? {}
     const write =
@@ -76,6 +98,7 @@ export class PendingWrites {
   /** Adds the writes of `later`. Throws not_a_number, and then adds none. */
   append(later: PendingWrites): void {
     const merged = new PendingWrites()
+    merged.#clearing = this.#clearing
     for (const name of later.#byName.keys()) {
       const own = this.#byName.get(name)
       if (own !== undefined) merged.#set(name, { write: own.write, steps: [...own.steps] })
@@ -134,6 +157,12 @@ export class PendingWrites {
 
   get steps(): readonly Write[] {
     return [...this.#byName.values()].flatMap(({ steps }) => steps)
+  }
+
+  /** A write that builds on the old record would keep a part of what the clear is to delete. */
+  #refuseWhileClearing(key: Uint8Array): void {
+    if (!this.#clearing.some((span) => isWithin(key, span))) return
+    throw invalid('await tx.clear before an increment, a touch or a put with keepTtl in its range')
   }
 
   #set(name: string, pending: PendingWrite): void {

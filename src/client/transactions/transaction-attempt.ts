@@ -376,17 +376,14 @@ export class TxView<V> implements Tx<V> {
   async clear(range: Range): Promise<Cleared> {
     checkTxOptions('tx.clear', range, BOUNDS)
     checkClearable(this.#namespace, range)
-    const attempt = this.#attempt.current
-    const { journal } = attempt.writes
-    const earlierWrites = journal.length
-    const found: Uint8Array[] = []
-    for await (const { keyBytes } of this.scan({ ...range, keysOnly: true }))
-      found.push(this.#namespace.fullKey(keyBytes))
-    // A put that follows the call must remain, even if the call is not awaited.
-    const spared = new Set(journal.slice(earlierWrites).map(nameOfKey))
-    const keys = found.filter((key) => !spared.has(nameOfKey(key)))
-    for (const key of keys) attempt.writes.delete(key)
-    return { deleted: keys.length }
+    const namespace = this.#namespace
+    const find = async () => {
+      const found: Uint8Array[] = []
+      for await (const { keyBytes } of this.scan({ ...range, keysOnly: true }))
+        found.push(namespace.fullKey(keyBytes))
+      return found
+    }
+    return { deleted: await this.#attempt.current.writes.clear(namespace.range(range).span, find) }
   }
 
   touch(key: Key, ttl: number | null, ...more: unknown[]): void {

@@ -31,6 +31,29 @@ test('has, count and clear see the writes of their transaction', async () => {
   })
 })
 
+test('a clear that is not awaited leaves nothing of the old records', async () => {
+  await runProgram('unawaited', ONE_NODE, async ({ clients: [kv] }) => {
+    await fill(kv, 3)
+    const updates: readonly ((tx: Tx) => unknown)[] = [
+      (tx) => tx.increment('k/0'),
+      (tx) => tx.touch('k/0', HOUR),
+      (tx) => tx.put('k/0', 2, { keepTtl: true }),
+      () => kv.transaction(async (inner) => inner.increment('k/0'))
+    ]
+    for (const update of updates) {
+      const refused = kv.transaction((tx) => Promise.all([tx.clear({ prefix: 'k/' }), update(tx)]))
+      expect(await errorOf(refused), String(update)).toMatchObject({ code: 'invalid_argument' })
+    }
+    await kv.transaction(async (tx) => {
+      await tx.clear({ prefix: 'k/0' })
+      tx.increment('k/0', 5)
+      void tx.clear({ start: 'k/1', end: 'l' })
+      tx.increment('other')
+    })
+    expect(await kv.getMany([...keysOf(3), 'other'])).toEqual([5, undefined, undefined, 1])
+  })
+})
+
 test('a nested transaction that throws drops its clear and its touch', async () => {
   await runProgram('nested', ONE_NODE, async ({ clients: [kv] }) => {
     await fill(kv, 2)
