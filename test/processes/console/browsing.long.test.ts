@@ -115,6 +115,8 @@ test('a date without a time finds the rows of its day, or its text', async () =>
   expect(await search('byTime', '2026-01-05')).toEqual([[1, 2], [3]])
   expect(await search('byTime', '2026-13-05')).toEqual([[]])
   expect(await search('byCustomer', '2026-01-04')).toEqual([[4]])
+  await table.insert({ ...order(5), at: new Date('2026-03-02') })
+  expect(await search('byTime', '2026-02-30')).toEqual([[]])
 })
 
 test.each([

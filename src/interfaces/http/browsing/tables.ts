@@ -68,9 +68,9 @@ async function conditionOf(
   text: string
 ): Promise<object> {
   const spelled = { in: valuesSpelled(text) }
-  const start = /^\d{4}-\d\d-\d\d$/.test(text) ? Date.parse(text) : Number.NaN
-  if (Number.isNaN(start)) return spelled
-  const day = { gte: new Date(start), lt: new Date(start + DAY_MS) }
+  const start = text.includes('T') ? undefined : dateSpelled(text)
+  if (start === undefined) return spelled
+  const day = { gte: start, lt: new Date(start.getTime() + DAY_MS) }
   const query = { where: { [orderBy[0] as string]: day }, orderBy }
   const { rows } = await readStoredPage(
     table,
@@ -88,10 +88,17 @@ function valuesSpelled(text: string): unknown[] {
   if (/^-?\d{1,20}$/.test(text) && BigInt(text) >= -(2n ** 63n) && BigInt(text) < 2n ** 64n)
     values.push(BigInt(text))
   if (text === 'true' || text === 'false') values.push(text === 'true')
-  if (/^\d{4}-\d\d-\d\d(T.*(Z|[-+]\d\d:\d\d))?$/.test(text) && !Number.isNaN(Date.parse(text)))
-    values.push(new Date(text))
+  const date = dateSpelled(text)
+  if (date !== undefined) values.push(date)
   if (text === 'null' || text === '""') values.push(JSON.parse(text))
   const base64 = /^\{"base64": ?"([A-Za-z\d+/]*=*)"\}$/.exec(text)?.[1]
   if (base64 !== undefined) values.push(Buffer.from(base64, 'base64'))
   return values
+}
+
+function dateSpelled(text: string): Date | undefined {
+  const day = /^(\d{4}-\d\d-\d\d)(T.*(Z|[-+]\d\d:\d\d))?$/.exec(text)?.[1]
+  if (day === undefined || Number.isNaN(Date.parse(text))) return undefined
+  // `Date` would read February 30 as a day in March.
+  return new Date(day).toISOString().startsWith(day) ? new Date(text) : undefined
 }
