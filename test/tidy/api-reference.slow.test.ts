@@ -58,7 +58,7 @@ test.each([
   ['ScanOptions', 'prefixes limit reverse keysOnly prefix start end consistency signal timeout'],
   ['LeasedPutOptions', 'retryOverloaded signal timeout ifRevision ttl keepTtl'],
   ['Lock', 'key token'],
-  ['ConflictError', 'outcome retryable']
+  ['ConflictError', 'outcome retryable key']
 ])('the section of %s names the members that it inherits', (name, members) => {
   const section = page.split(/\n### \w+ /).find((text) => text.startsWith(`${name}\n`)) ?? ''
   const lists = findAll(/^Inherits (.+)/gm, section)
