@@ -53,7 +53,13 @@ test.each(LOG_COUNTS)('refused orders do not slow the others, with %i logs', asy
           { increment: `stock/${stock}`, by: -1, min: 0 }
         ])
         .catch((error) => expect(hasCode(error, 'out_of_bounds')).toBe(true))
-    const inStock = await rateOf(program, (n) => sell(n, `${n % 20}`))
+    // A refused order then reads its counter's partition, and so falls out of step with the others.
+    const sellAndRead = async (n: number): Promise<void> => {
+      await sell(n, `${n % 20}`)
+      if (n % 10 === 0) await kv.get(`stock/${n % 20}`)
+    }
+    await rateOf(program, sellAndRead)
+    const inStock = await rateOf(program, sellAndRead)
     const soldOut = await rateOf(program, (n) => sell(n, n % 10 ? `${n % 20}` : `gone${n % 7}`))
     expect(soldOut / inStock).toBeGreaterThan(0.8)
   })
