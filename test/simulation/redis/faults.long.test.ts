@@ -212,7 +212,10 @@ test('a database that outgrows its partition is reported once', () => {
   const log = (_: string, event: string, fields: unknown): void => {
     if (event.includes('outgrown')) warnings.push(fields)
   }
-  const { cluster, local } = start({ limits: { redisDatabaseBytesMax: 20_000 }, logger: { log } })
+  const { cluster } = start({ limits: { redisDatabaseBytesMax: 20_000 }, logger: { log } })
+  // The first leader may still hand over to the preferred one.
+  cluster.run(6_000)
+  const local = new Connection(cluster, homeLeader(cluster).leader)
   cluster.run(6_000)
   expect(local.service.databaseSizes.sizes.get(0)).toMatchObject({ isOversized: false })
   local.run(['rpush', 'list', ...numbered('element', 3_000)])
